@@ -113,7 +113,7 @@ def limits(args: Namespace) -> Iterator[str]:
         totals = json.loads(Path(folder, "report.json").read_text())["totals"]
     yield table([f"Limit, {args.folders[0].name}", "Computed speed-up"], [
         ["whole transactions, on any number of cores", f"{totals['bound']:.1f}x in total, {totals['bound_geomean']:.1f}x as geometric mean"],
-        ["transactions that pause at conflicts", f"{totals['bound_of_segments']:.1f}x in total"],
+        ["the same without repairs", f"{totals['bound_without_repairs']:.1f}x in total"],
         ["the engine's schedule without overhead",
          ", ".join(f"{it['simulated']:.1f}x on {it['cores']} cores" for it in totals["cores"] if it["cores"] in (2, 8, 128))]])
 

@@ -18,7 +18,7 @@ use warpline_format::disk::{self, Access, Replacement};
 
 use crate::{
     Answer, Question, Status,
-    examine::state_name,
+    examine::{Rule, state_name},
     table::{Row, Table, decode, encode},
 };
 
@@ -97,6 +97,9 @@ pub(crate) struct Description {
     question: Question,
     /// The number of block numbers that each file covers.
     file_range: u64,
+    /// Whether the schedules leave out the conflicts that the engine repairs. The first answer decides that for all.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    repairs: bool,
 }
 
 impl Description {
@@ -194,6 +197,7 @@ impl Answers {
             schema: SCHEMA.to_owned(),
             program,
             earlier_programs: Vec::new(),
+            repairs: question == Question::Parallel,
             question,
             file_range: FILE_BLOCKS,
         };
@@ -208,6 +212,7 @@ impl Answers {
         let found = Description::read(path, &answers.locks[0])?;
         found.check(path, &answers.description.question)?;
         answers.description.file_range = found.file_range;
+        answers.description.repairs = found.repairs;
         answers.description.earlier_programs = found.earlier_programs;
         match found.program {
             None => answers.describe()?,
@@ -224,6 +229,16 @@ impl Answers {
     /// The other programs whose answers the folder has, oldest first.
     pub fn earlier_programs(&self) -> &[String] {
         &self.description.earlier_programs
+    }
+
+    /// The rule for new answers, which is that of the earlier ones.
+    pub(crate) const fn rule(&self) -> Rule {
+        Rule { counts_nonces: self.counts_nonces, repairs: self.description.repairs }
+    }
+
+    /// Notes that the answers cannot know repairs. [`spread`](Self::spread) stores that.
+    pub(crate) const fn lack_repairs(&mut self) {
+        self.description.repairs = false;
     }
 
     /// Whether there are no answers. A survey without any block leaves only a description.

@@ -46,6 +46,7 @@ impl Estimates {
         count: usize,
         span: u64,
     ) -> Result<Self, AnswersError> {
+        answers.lack_repairs();
         answers.spread(count, span)?;
         let mut known = BTreeMap::new();
         answers.read(Table::Replay, &["block_number", "block_hash", "chain_id"], |rows| {

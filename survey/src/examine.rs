@@ -9,7 +9,7 @@ use warpline_engine::{Change, Engine, Strategy, TransactionTrace};
 use warpline_primitives::OutputMismatch;
 use warpline_replay::{BlockInput, Capture, CapturedState, InputError, Origin, Proof};
 use warpline_savings::{
-    BalanceRule, CONFLICT_CORES, CORES, Cause, Dependencies, Place, Timeline, conflicts,
+    CONFLICT_CORES, CORES, Cause, ConflictRule, Dependencies, Place, Timeline, conflicts,
     report::{SurveyedBlock, SurveyedConflict},
     timed_by_gas,
 };
@@ -45,6 +45,15 @@ impl Status {
 
 /// The status of a block that only a node has traced.
 pub(crate) const ESTIMATED: &str = "estimated";
+
+/// What counts as a conflict. A survey keeps the rule with which it began.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rule {
+    /// Whether each nonce counts.
+    pub(crate) counts_nonces: bool,
+    /// Whether a conflict that the engine repairs is left out.
+    pub(crate) repairs: bool,
+}
 
 /// The answer for one block.
 #[derive(Clone, Debug)]
@@ -113,7 +122,7 @@ struct Agreement {
 /// Answers `question` for one block. `header` is the header of `capture`.
 pub(crate) fn examine<V: Family>(
     engine: &Engine<V>,
-    (question, counts_nonces): (&Question, bool),
+    (question, rule): (&Question, Rule),
     header: &Header,
     origin: Origin,
     capture: Capture,
@@ -130,7 +139,7 @@ pub(crate) fn examine<V: Family>(
         Err(_) => Vec::new(),
     };
     let result = match input {
-        Ok(input) => Examination { engine, question, counts_nonces, input: &input }.run(&mut times),
+        Ok(input) => Examination { engine, question, rule, input: &input }.run(&mut times),
         // Without the path of the file, the row is the same on every machine.
         Err(InputError { place, problem, .. }) => {
             Err(Unproven::new(Blame::Input, format!("{place}: {problem}")).under(age).into())
@@ -176,7 +185,7 @@ pub(crate) fn examine<V: Family>(
 struct Examination<'e, V: Family> {
     engine: &'e Engine<V>,
     question: &'e Question,
-    counts_nonces: bool,
+    rule: Rule,
     input: &'e BlockInput<V::Transaction>,
 }
 
@@ -213,19 +222,28 @@ impl<V: Family> Examination<'_, V> {
     /// Computes schedules for several cores, in gas.
     fn schedule(&self, proof: Proof, traces: Vec<TransactionTrace>) -> Agreement {
         let mut traces = timed_by_gas(traces);
-        if self.counts_nonces {
+        if self.rule.counts_nonces {
             let accounts = traces.iter_mut().flat_map(|trace| &mut trace.accounts);
             accounts.for_each(|account| account.tolerates = Change::Balance);
         }
         let beneficiary = self.input.block.header.beneficiary;
-        let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
+        let rule =
+            if self.rule.repairs { ConflictRule::Repairs } else { ConflictRule::CreditsCommute };
+        let dependencies = Dependencies::new(&traces, beneficiary, rule);
         let gas: Vec<Duration> = traces.iter().map(|trace| trace.took).collect();
         let timeline = Timeline::new(&gas, &dependencies);
+        let without_repairs = dependencies.has_repairs().then(|| {
+            let unrepaired = dependencies.without_repairs();
+            let block = SurveyedBlock::of(self.input.number(), &Timeline::new(&gas, &unrepaired));
+            let lengths = [block.gas, block.critical].into_iter().chain(block.cores);
+            (Table::WithoutRepairs, lengths.map(Value::from).collect())
+        });
         let SurveyedBlock { gas, critical, cores, .. } =
             SurveyedBlock::of(self.input.number(), &timeline);
         let conflicts = conflicts(&traces, &timeline, CONFLICT_CORES);
         let rows = conflicts.iter().map(|conflict| (Table::Conflicts, row_of_conflict(conflict)));
-        Agreement { proof, gas: Some((gas, critical, cores)), rows: rows.collect() }
+        let rows = rows.chain(without_repairs).collect();
+        Agreement { proof, gas: Some((gas, critical, cores)), rows }
     }
 
     /// Verifies the output of `execute`. The error names the first different transaction, if that is known.

@@ -28,7 +28,7 @@ pub fn report(folder: &Path) -> Result<SurveyReport, AnswersError> {
     let file = File::open(&path).map_err(|source| AnswersError::Io { path, source })?;
     Description::read(folder, &file)?.check(folder, &Question::Parallel)?;
     let mut ranking = Ranking::default();
-    each_file(folder, |rows, conflicts| {
+    each_file(folder, |rows, conflicts, _| {
         for (hash, conflict) in conflicts {
             if let Some(Some(block)) = rows.get(&hash) {
                 ranking.add(block, &conflict);
@@ -37,7 +37,13 @@ pub fn report(folder: &Path) -> Result<SurveyReport, AnswersError> {
     })?;
     let mut report = SurveyReport::new(ranking.finish());
     report.is_estimate = holds_estimates(folder)? == Some(true);
-    each_file(folder, |rows, conflicts| {
+    each_file(folder, |rows, conflicts, without_repairs| {
+        // A killed survey can leave rows that `replay` lacks.
+        for (hash, block) in without_repairs {
+            if let Some(Some(_)) = rows.get(&hash) {
+                report.add_without_repairs(&block);
+            }
+        }
         for block in rows.values() {
             match block {
                 Some(block) => report.add(block),
@@ -56,10 +62,10 @@ pub fn report(folder: &Path) -> Result<SurveyReport, AnswersError> {
 /// The blocks of a file, by hash; `None` for those that do not agree with their header.
 type Blocks = BTreeMap<B256, Option<SurveyedBlock>>;
 
-/// Calls `take` with the blocks and the conflicts of each file.
+/// Calls `take` with the blocks, the conflicts, and the blocks without repairs of each file.
 fn each_file(
     folder: &Path,
-    mut take: impl FnMut(Blocks, Vec<(B256, SurveyedConflict)>),
+    mut take: impl FnMut(Blocks, Vec<(B256, SurveyedConflict)>, Vec<(B256, SurveyedBlock)>),
 ) -> Result<(), AnswersError> {
     let cores = CORES.map(|cores| format!("cores_{cores}_gas"));
     for path in files(folder, Table::Replay)? {
@@ -70,12 +76,17 @@ fn each_file(
         };
         let blocks = read(Table::Replay, &path, is_wanted)?.iter().map(block).collect();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let name = name.replace(Table::Replay.name(), Table::Conflicts.name());
-        let path = folder.join(Table::Conflicts.name()).join(name);
-        let is_wanted = |name: &str| !["block_number", "timestamp", "chain_id"].contains(&name);
-        let rows =
-            if path.exists() { read(Table::Conflicts, &path, is_wanted)? } else { Vec::new() };
-        take(blocks, rows.iter().filter_map(conflict).collect());
+        let beside = |table: Table| {
+            let name = name.replace(Table::Replay.name(), table.name());
+            let path = folder.join(table.name()).join(name);
+            let is_wanted = |name: &str| !["block_number", "timestamp", "chain_id"].contains(&name);
+            if path.exists() { read(table, &path, is_wanted) } else { Ok(Vec::new()) }
+        };
+        take(
+            blocks,
+            beside(Table::Conflicts)?.iter().filter_map(conflict).collect(),
+            beside(Table::WithoutRepairs)?.iter().map(without_repairs).collect(),
+        );
     }
     Ok(())
 }
@@ -91,6 +102,13 @@ fn block(row: &Row) -> (B256, Option<SurveyedBlock>) {
         cores: std::array::from_fn(|at| int(6 + at)),
     });
     (row[1].word(), block)
+}
+
+/// Only the lengths of the schedules.
+fn without_repairs(row: &Row) -> (B256, SurveyedBlock) {
+    let int = |at: usize| row[at].int().cast_unsigned();
+    let cores = std::array::from_fn(|at| int(3 + at));
+    (row[0].word(), SurveyedBlock { critical: int(2), cores, ..SurveyedBlock::default() })
 }
 
 fn conflict(row: &Row) -> Option<(B256, SurveyedConflict)> {

@@ -19,7 +19,7 @@ use warpline_replay::{
 
 use crate::{
     Answer, Answers, AnswersError, Question, Status, Summary,
-    examine::{examine, has_witness},
+    examine::{Rule, examine, has_witness},
     sample::Selection,
 };
 
@@ -107,8 +107,7 @@ impl Survey {
         answers: &mut Answers,
         report: impl FnMut(Event<'_>) + Send,
     ) -> Result<Summary, AnswersError> {
-        Run { survey: self, chain, counts_nonces: answers.counts_nonces }
-            .run(engine, answers, report)
+        Run { survey: self, chain, rule: answers.rule() }.run(engine, answers, report)
     }
 }
 
@@ -116,7 +115,7 @@ impl Survey {
 struct Run<'r> {
     survey: &'r Survey,
     chain: Option<&'r ChainConfig>,
-    counts_nonces: bool,
+    rule: Rule,
 }
 
 impl Run<'_> {
@@ -294,7 +293,7 @@ impl Run<'_> {
                     return Found::Known;
                 }
                 let Survey { question, vm, .. } = self.survey;
-                let (question, chain) = ((question, self.counts_nonces), capture.chain.clone());
+                let (question, chain) = ((question, self.rule), capture.chain.clone());
                 Found::Answer(Box::new(match OpStack::new(chain.clone()) {
                     Ok(rollup) => {
                         examine(&engine.with_vm(rollup), question, &header, origin, *capture)

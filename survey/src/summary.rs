@@ -20,6 +20,8 @@ pub struct Summary {
     pub population: Option<usize>,
     /// The speed-ups that parallel execution allows, in gas. `None` if the question was another one.
     pub speedups: Option<Speedups>,
+    /// The same on an engine without repairs. `None` if [`speedups`](Self::speedups) lack them too.
+    pub without_repairs: Option<Speedups>,
     /// The number of transactions with each verdict about another gas schedule.
     pub verdicts: BTreeMap<Verdict, usize>,
     /// The contracts that make most gas wait, with its share of all gas. At most three.
@@ -33,6 +35,23 @@ pub struct Speedups {
     pub on_cores: [(usize, Estimate); CORES.len()],
     /// For any number of cores.
     pub limit: Estimate,
+}
+
+/// A block's gas used, the gas on its critical path, and the gas for each of [`CORES`].
+type Lengths = [i64; 2 + CORES.len()];
+
+impl Speedups {
+    fn of(blocks: &[Lengths], is_sample: bool) -> Self {
+        let estimate = |at: usize| {
+            let terms = blocks.iter().map(|block| (to_f64(block[0]), to_f64(block[at])));
+            let estimate = Estimate::of_ratio(&terms.collect::<Vec<_>>());
+            if is_sample { estimate } else { Estimate { margin: 0.0, ..estimate } }
+        };
+        Self {
+            on_cores: std::array::from_fn(|at| (CORES[at], estimate(2 + at))),
+            limit: estimate(1),
+        }
+    }
 }
 
 impl Summary {
@@ -49,8 +68,9 @@ impl Summary {
     ) -> Result<Self, AnswersError> {
         let is_counted = |hash: B256| sample.is_none_or(|(hashes, _)| hashes.contains(&hash));
         let mut summary = Self { population: sample.map(|(_, size)| size), ..Self::default() };
-        // For each block, the gas used, the gas on the critical path, and the gas for each of CORES.
-        let mut blocks: Vec<[i64; 2 + CORES.len()]> = Vec::new();
+        let mut blocks: Vec<Lengths> = Vec::new();
+        // A killed survey can leave rows in other tables that `replay` lacks.
+        let mut scheduled = HashSet::new();
         let cores = CORES.map(|cores| format!("cores_{cores}_gas"));
         let mut columns = vec!["block_hash", "status", "gas_used", "critical_gas"];
         columns.extend(cores.iter().map(String::as_str));
@@ -68,6 +88,7 @@ impl Summary {
                     let mut block = [gas.int(); 2 + CORES.len()];
                     block[1..].iter_mut().zip(&row[3..]).for_each(|(to, from)| *to = from.int());
                     blocks.push(block);
+                    scheduled.insert(row[0].word());
                 }
             }
         })?;
@@ -82,15 +103,14 @@ impl Summary {
         if blocks.is_empty() {
             return Ok(summary);
         }
-        let estimate = |at: usize| {
-            let terms = blocks.iter().map(|block| (to_f64(block[0]), to_f64(block[at])));
-            let estimate = Estimate::of_ratio(&terms.collect::<Vec<_>>());
-            if sample.is_some() { estimate } else { Estimate { margin: 0.0, ..estimate } }
-        };
-        summary.speedups = Some(Speedups {
-            on_cores: std::array::from_fn(|at| (CORES[at], estimate(2 + at))),
-            limit: estimate(1),
-        });
+        summary.speedups = Some(Speedups::of(&blocks, sample.is_some()));
+        let mut unrepaired: Vec<Lengths> = Vec::new();
+        answers.read(Table::WithoutRepairs, &columns, |rows| {
+            let counted = rows.iter().filter(|row| scheduled.contains(&row[0].word()));
+            unrepaired.extend(counted.map(|row| std::array::from_fn(|at| row[1 + at].int())));
+        })?;
+        summary.without_repairs =
+            (!unrepaired.is_empty()).then(|| Speedups::of(&unrepaired, sample.is_some()));
         let mut waiting: BTreeMap<Address, i64> = BTreeMap::new();
         answers.read(
             Table::Conflicts,

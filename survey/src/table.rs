@@ -23,6 +23,8 @@ pub(crate) enum Table {
     Conflicts,
     /// What transactions do under another gas schedule.
     Transactions,
+    /// The schedules of an engine without repairs.
+    WithoutRepairs,
     /// Measured times. All other tables are equal on every machine.
     Times,
     /// One row for each block.
@@ -34,13 +36,14 @@ pub(crate) const KEY: [&str; 4] = ["block_number", "block_hash", "timestamp", "c
 
 impl Table {
     /// All tables. `replay` is last, because its row says that a block is complete.
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Conflicts, Self::Transactions, Self::Times, Self::Replay];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Conflicts, Self::Transactions, Self::WithoutRepairs, Self::Times, Self::Replay];
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Conflicts => "conflicts",
             Self::Transactions => "transactions",
+            Self::WithoutRepairs => "without_repairs",
             Self::Times => "times",
             Self::Replay => "replay",
         }
@@ -72,6 +75,17 @@ impl Table {
                  optional int64 new_gas_used;
                  required binary verdict (UTF8);
                  optional binary new_error (UTF8);"
+            }
+            Self::WithoutRepairs => {
+                "required int64 gas_used;
+                 required int64 critical_gas;
+                 required int64 cores_2_gas;
+                 required int64 cores_4_gas;
+                 required int64 cores_8_gas;
+                 required int64 cores_16_gas;
+                 required int64 cores_32_gas;
+                 required int64 cores_64_gas;
+                 required int64 cores_128_gas;"
             }
             Self::Times => {
                 "required int64 decode_ns;

@@ -38,7 +38,10 @@ pub struct Causes<'a> {
 /// How some calls run in one block.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Figures {
+    /// Each changed slot counts as a conflict. Verdicts, remedies and baselines rest on this figure.
     pub speedup: Option<f64>,
+    /// The same without the conflicts that Warpline repairs.
+    pub speedup_with_repairs: Option<f64>,
     /// The speed-up without any conflict.
     pub limit: f64,
     pub bottlenecks: Vec<Bottleneck>,
@@ -58,6 +61,19 @@ pub enum Gap {
     Optimised(String),
 }
 
+impl Figures {
+    /// Marks the `repaired` variables, and adds the figure for the dependencies that repairs have `left`.
+    pub(crate) fn add_repairs(
+        &mut self,
+        times: &[Duration],
+        left: &Dependencies,
+        repaired: &BTreeSet<Place>,
+    ) {
+        self.speedup_with_repairs = Some(speedup(times, left));
+        Bottleneck::mark_repaired(&mut self.bottlenecks, repaired);
+    }
+}
+
 impl<'a> Causes<'a> {
     pub fn new(abis: &'a Abis, transactions: impl IntoIterator<Item = &'a Observed>) -> Self {
         let (transactions, mut codes) = (Vec::from_iter(transactions), BTreeMap::new());
@@ -73,7 +89,7 @@ impl<'a> Causes<'a> {
         Self { labels, ..self }
     }
 
-    /// Judges the transactions, which have these `times` and `dependencies`.
+    /// Judges the transactions, which have these `times` and `dependencies`. Repairs change nothing.
     pub(crate) fn figures(&self, times: &[Duration], dependencies: &Dependencies) -> Figures {
         let (timeline, mut owners) =
             (Timeline::new(times, dependencies), BTreeMap::<_, usize>::new());
@@ -96,8 +112,10 @@ impl<'a> Causes<'a> {
         let unexplained = variables.filter(|it| {
             it.lines.is_empty() && (it.slot.is_some() || it.remedy == Some(Remedy::Factory))
         });
+        let as_they_are = Some(speedup(times, dependencies));
         Figures {
-            speedup: Some(speedup(times, dependencies)),
+            speedup: as_they_are,
+            speedup_with_repairs: as_they_are,
             limit: speedup(times, &dependencies.without(|_, _| true)),
             gaps: unexplained.map(|it| self.gap(it.address)).collect(),
             prices: Price::of(&bottlenecks),

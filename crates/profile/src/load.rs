@@ -6,8 +6,8 @@ mod roles;
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, B256};
-use serde::Serialize;
-use warpline_savings::{BalanceRule, CONFLICT_CORES, Dependencies, Place};
+use serde::{Serialize, Serializer, ser::SerializeStruct as _};
+use warpline_savings::{CONFLICT_CORES, ConflictRule, Dependencies, Place};
 
 use self::{deployments::Entry, roles::Counted};
 use crate::{
@@ -35,8 +35,20 @@ pub struct Load {
     pub users: usize,
     pub functions: Vec<Calls>,
     /// They have no speed-up with fewer users than cores.
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "as_recorded")]
     pub figures: Figures,
+}
+
+/// Recorded transactions run on Warpline, so their `speedup` has its repairs.
+fn as_recorded<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::Error> {
+    let Figures { speedup, speedup_with_repairs, limit, bottlenecks, prices, gaps: _ } = figures;
+    let mut members = serializer.serialize_struct("Figures", 5)?;
+    members.serialize_field("speedup", speedup_with_repairs)?;
+    members.serialize_field("speedup_without_repairs", speedup)?;
+    members.serialize_field("limit", limit)?;
+    members.serialize_field("bottlenecks", bottlenecks)?;
+    members.serialize_field("prices", prices)?;
+    members.end()
 }
 
 /// All recorded transactions.
@@ -124,12 +136,13 @@ impl Load {
         let dependencies =
             between(&calls, |at| counted[at].1.unwrap_or(calls[at].sender.into_word()));
         let causes = Causes::new(abis, calls.iter().map(|it| &it.observed));
-        let (users, mut figures) = (
-            users_of(counted),
-            causes.figures(&gas_times(calls.iter().map(|it| &it.trace)), &dependencies),
-        );
+        let users = users_of(counted);
+        let times = gas_times(calls.iter().map(|call| &call.trace));
+        let mut figures = causes.figures(&times, &dependencies.without_repairs());
+        figures.add_repairs(&times, &dependencies, &dependencies.repaired_places());
         if users < CONFLICT_CORES {
             figures.speedup = None;
+            figures.speedup_with_repairs = None;
             figures.prices.clear();
             figures.bottlenecks.iter_mut().for_each(|it| it.promise = None);
         }
@@ -145,15 +158,15 @@ impl Load {
 /// The dependencies of `calls` that would remain if each had its own user. A sender's account causes none, and neither
 /// does a place for which each sender waits only behind itself.
 pub fn between_users(calls: &[&Executed]) -> Dependencies {
-    between(calls, |at| calls[at].sender.into_word())
+    between(calls, |at| calls[at].sender.into_word()).without_repairs()
 }
 
 fn between(calls: &[&Executed], user_of: impl Fn(usize) -> B256) -> Dependencies {
     let traces: Vec<_> = calls.iter().map(|it| it.trace.clone()).collect();
     // No contract reads the balance of this address, so fees cause no conflict.
-    let all = Dependencies::new(&traces, Address::repeat_byte(0xfe), BalanceRule::CreditsCommute);
+    let all = Dependencies::new(&traces, Address::repeat_byte(0xfe), ConflictRule::Repairs);
     let mut is_shared = BTreeMap::<_, bool>::new();
-    for (tx, need) in all.iter() {
+    for (tx, need) in all.without_repairs().iter() {
         *is_shared.entry(need.place).or_default() |= user_of(tx) != user_of(need.on);
     }
     for call in calls {

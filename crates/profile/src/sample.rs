@@ -9,7 +9,10 @@ mod keys;
 mod run;
 mod sharing;
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+};
 
 use alloy_json_abi::Function;
 use alloy_primitives::{Address, B256, U256};
@@ -136,6 +139,27 @@ impl<'s> Sample<'s> {
             ..self.call
         };
         Run::new(self.setting, &state, &call, Origins::default())
+    }
+
+    /// Those slots of `places` for which the engine could repair `run`, had it read the values that it leaves.
+    #[expect(clippy::iter_over_hash_type, reason = "the result is a sorted map")]
+    fn repairable(&self, run: &Run, places: &BTreeSet<Place>) -> BTreeSet<Place> {
+        let changes = run.observed.keys.changes.iter();
+        let shared = changes.filter(|(slot, _)| places.contains(&Place::Slot(slot.0, slot.1)));
+        let others = BTreeMap::from_iter(shared.map(|(slot, [_, after])| (*slot, *after)));
+        if others.is_empty() {
+            return BTreeSet::new();
+        }
+        let mut state = Layer::on(self.state);
+        for (address, account) in &run.outcome.state {
+            let slots = account.storage.iter();
+            state.slots.extend(slots.map(|(key, slot)| ((*address, *key), slot.original_value)));
+        }
+        // The recording has no mocks or cheatcodes, so it may take another course. It then shows nothing.
+        let recorded = self.setting.try_repairs(&state, &self.call, &others);
+        let same = recorded.filter(|(result, _)| *result == run.outcome.result);
+        let slots = same.into_iter().flat_map(|(_, slots)| slots);
+        slots.map(|(address, key)| Place::Slot(address, key)).collect()
     }
 
     fn run_on(&self, state: &dyn State) -> Option<Run> {

@@ -6,11 +6,14 @@ use alloy_evm::{Evm as _, EvmEnv, EvmFactory as _, eth::EthEvmContext};
 use alloy_primitives::{Address, B256, Bytes, TxKind, U256, address, keccak256};
 use revm::{
     Database, Inspector,
-    context::{TxEnv, result::ResultAndState},
+    context::{
+        TxEnv,
+        result::{ExecutionResult, ResultAndState},
+    },
     interpreter::{CallInputs, CallOutcome, Gas, InstructionResult, InterpreterResult},
     state::{AccountInfo, Bytecode, EvmState},
 };
-use warpline_engine::DeferringEvmFactory;
+use warpline_engine::{DeferringEvmFactory, try_repairs};
 
 /// The address of forge's cheatcodes.
 pub(crate) const CHEATCODES: Address = address!("7109709ECfa91a80626fF3989D68f67F5b1DD12D");
@@ -70,6 +73,23 @@ impl Setting {
         call: &Call,
         inspector: &mut dyn Inspector<Context<'s>>,
     ) -> Option<ResultAndState> {
+        let (env, tx) = self.transaction(state, call);
+        let mut evm = self.factory.create_evm_with_inspector(Layer::on(state), env, inspector);
+        evm.transact_raw(tx).ok()
+    }
+
+    /// Executes `call` on `state` as [`try_repairs`] does.
+    pub(crate) fn try_repairs(
+        &self,
+        state: &dyn State,
+        call: &Call,
+        others: &BTreeMap<Slot, U256>,
+    ) -> Option<(ExecutionResult, Vec<Slot>)> {
+        let (env, tx) = self.transaction(state, call);
+        try_repairs(&self.factory, env, Layer::on(state), tx, others)
+    }
+
+    fn transaction(&self, state: &dyn State, call: &Call) -> (EvmEnv, TxEnv) {
         let mut env = self.env.clone();
         let rules = &mut env.cfg_env;
         rules.disable_nonce_check = true;
@@ -90,8 +110,7 @@ impl Setting {
             chain_id: None,
             ..TxEnv::default()
         };
-        let mut evm = self.factory.create_evm_with_inspector(Layer::on(state), env, inspector);
-        evm.transact_raw(tx).ok()
+        (env, tx)
     }
 
     /// The mock with the longest matching input.

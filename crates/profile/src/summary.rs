@@ -53,10 +53,18 @@ impl Summary {
                 other.1.is_for_users().cmp(&one.1.is_for_users()).then(one.0.total_cmp(&other.0))
             }),
         ) {
-            (Some(slowest), _) => (slowest.users, slowest.figures.clone()),
+            (Some(slowest), _) => {
+                // Repairs can make another deployment the slowest.
+                let with_repairs =
+                    deployments.iter().filter_map(|load| load.figures.speedup_with_repairs);
+                let speedup_with_repairs = with_repairs.min_by(f64::total_cmp);
+                (slowest.users, Figures { speedup_with_repairs, ..slowest.figures.clone() })
+            }
             (None, Some((_, slowest))) if left_out.is_empty() => {
                 functions.push(Calls { name: slowest.name.clone(), transactions: slowest.users });
-                (slowest.users, slowest.figures.clone())
+                // Nothing was recorded, so the headline is a verdict, and keeps the profile's rule.
+                let speedup_with_repairs = slowest.figures.speedup;
+                (slowest.users, Figures { speedup_with_repairs, ..slowest.figures.clone() })
             }
             (None, _) => (1, Figures { limit: 1.0, ..Figures::default() }),
         };

@@ -196,6 +196,7 @@ impl<'a> Verdicts<'a> {
         if remedied.filter(|it| self.asked.insert(it.name.clone())).count() > 0 {
             self.ask_views(&sample, &causes);
         }
+        verdict.add_repairs(&crowd);
         verdict.list_accesses(&crowd, &causes);
         verdict.gas = Some(crowd.gas());
         verdict.is_plain = verdict.confirmed

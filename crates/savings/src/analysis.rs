@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    BalanceRule, BlockRecord, Conflict, CriticalPath, Dependencies, Granularity, Schedule,
+    BlockRecord, Conflict, ConflictRule, CriticalPath, Dependencies, Granularity, Schedule,
     Timeline, conflicts, simulate,
 };
 
@@ -19,13 +19,15 @@ pub struct BlockAnalysis<'r> {
     pub record: &'r BlockRecord,
     /// Execution time of each transaction.
     pub times: Vec<Duration>,
-    /// Dependencies under [`BalanceRule::CreditsCommute`].
+    /// Dependencies under [`ConflictRule::Repairs`].
     pub dependencies: Dependencies,
-    /// The critical path if every transaction runs without pauses.
+    /// The critical path of whole transactions.
     pub critical: CriticalPath,
-    /// As [`critical`](Self::critical), but under [`BalanceRule::AccountReads`].
+    /// As [`critical`](Self::critical), but on an engine without repairs.
+    pub critical_without_repairs: CriticalPath,
+    /// As [`critical`](Self::critical), but under [`ConflictRule::AccountReads`].
     pub critical_by_accounts: CriticalPath,
-    /// As [`critical`](Self::critical), but transactions may pause before a conflicting read.
+    /// As [`critical`](Self::critical), but with [`Granularity::Segments`].
     pub critical_of_segments: CriticalPath,
     /// One entry for each of [`CORES`].
     pub cores: Vec<CoresAnalysis>,
@@ -42,8 +44,8 @@ pub struct CoresAnalysis {
     pub in_order: Duration,
     /// Time of a simulation of the engine's scheduler.
     pub simulated: Duration,
-    /// As [`simulated`](Self::simulated), but transactions never pause.
-    pub simulated_whole: Duration,
+    /// As [`simulated`](Self::simulated), but on an engine without repairs.
+    pub simulated_without_repairs: Duration,
     /// Simulated time spent on wasted executions.
     pub wasted: Duration,
 }
@@ -56,21 +58,22 @@ impl<'r> BlockAnalysis<'r> {
     pub fn new(record: &'r BlockRecord) -> Self {
         let dependencies = |rule| Dependencies::new(&record.traces, record.beneficiary, rule);
         let times: Vec<_> = record.traces.iter().map(|trace| trace.took).collect();
-        let by_accounts = dependencies(BalanceRule::AccountReads);
-        let dependencies = dependencies(BalanceRule::CreditsCommute);
+        let by_accounts = dependencies(ConflictRule::AccountReads);
+        let dependencies = dependencies(ConflictRule::Repairs);
+        let unrepaired = dependencies.without_repairs();
+        let unrepaired = Timeline::new(&times, &unrepaired);
         let timeline = Timeline::new(&times, &dependencies);
         let critical_by_accounts =
             Timeline::new(&times, &by_accounts).critical_path(Granularity::Transactions);
         let critical = timeline.critical_path(Granularity::Transactions);
         let critical_of_segments = timeline.critical_path(Granularity::Segments);
         let cores = CORES.map(|cores| {
-            let of = |granularity| simulate(&timeline, &record.calls, cores, granularity);
-            let simulated = of(Granularity::Segments);
+            let simulated = simulate(&timeline, &record.calls, cores);
             CoresAnalysis {
                 cores,
                 in_order: timeline.in_order(cores).makespan,
                 simulated: simulated.makespan,
-                simulated_whole: of(Granularity::Transactions).makespan,
+                simulated_without_repairs: simulate(&unrepaired, &record.calls, cores).makespan,
                 wasted: simulated.wasted(),
             }
         });
@@ -78,6 +81,7 @@ impl<'r> BlockAnalysis<'r> {
         Self {
             record,
             critical,
+            critical_without_repairs: unrepaired.critical_path(Granularity::Transactions),
             critical_by_accounts,
             critical_of_segments,
             cores: cores.into(),
@@ -99,7 +103,7 @@ impl<'r> BlockAnalysis<'r> {
 
     /// Simulates the engine's scheduler on `cores`.
     pub fn simulated(&self, cores: usize) -> Schedule {
-        simulate(&self.timeline(), &self.record.calls, cores, Granularity::Segments)
+        simulate(&self.timeline(), &self.record.calls, cores)
     }
 
     /// The measurement with this many threads, if there is one.

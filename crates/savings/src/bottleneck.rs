@@ -1,6 +1,10 @@
 //! A [`HotSet`] in the words of the source code. The profile, the explorer and the report show it.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    time::Duration,
+};
 
 use alloy_primitives::{Address, B256};
 use serde::{Serialize, Serializer};
@@ -41,6 +45,9 @@ pub struct HotVariable {
     /// `None` if no pattern fits.
     #[serde(flatten, serialize_with = "use_and_remedy")]
     pub remedy: Option<Remedy>,
+    /// Whether Warpline repairs its conflicts, which then limit only other engines.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub repaired: bool,
 }
 
 /// A line of a source file.
@@ -141,7 +148,13 @@ impl HotVariable {
     /// A variable without lines and without a remedy.
     pub fn new(name: String, (place, transactions): (Place, usize)) -> Self {
         let slot = if let Place::Slot(_, slot) = place { Some(slot.into()) } else { None };
-        Self { name, address: place.account(), slot, transactions, lines: Vec::new(), remedy: None }
+        let address = place.account();
+        Self { name, address, slot, transactions, lines: Vec::new(), remedy: None, repaired: false }
+    }
+
+    /// The place, if the variable is a slot.
+    pub fn slot_place(&self) -> Option<Place> {
+        Some(Place::Slot(self.address, self.slot?.into()))
     }
 }
 
@@ -171,6 +184,13 @@ impl Bottleneck {
         let mut all = Vec::from_iter(sets.iter().map(|set| Self::new(set, total, &mut describe)));
         Self::set_promises(&mut all);
         all
+    }
+
+    /// Marks the variables of `sets` that are among the `repaired` places.
+    pub fn mark_repaired(sets: &mut [Self], repaired: &BTreeSet<Place>) {
+        for variable in sets.iter_mut().flat_map(|set| &mut set.variables) {
+            variable.repaired = variable.slot_place().is_some_and(|slot| repaired.contains(&slot));
+        }
     }
 
     /// Gives a set a promise only if its variables and those of all earlier sets have remedies.

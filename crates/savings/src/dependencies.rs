@@ -1,22 +1,30 @@
 //! Which transactions of a block depend on which earlier ones, and why.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use alloy_primitives::{
     Address, U256,
     map::{AddressMap, HashMap},
 };
-use warpline_engine::{BalanceUse, Change, Progress, TransactionTrace};
+use warpline_engine::{BalanceUse, Change, Progress, SlotTrace, TransactionTrace};
 
-/// When a transaction depends on earlier changes of an account's balance.
+/// A read of a slot needs at most this many changes that do not depend on each other. Without a bound, the needs of a
+/// block could grow with the square of its length.
+const MAX_PROVIDERS: usize = 16;
+
+/// When a transaction depends on an earlier change. Each rule has fewer conflicts than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum BalanceRule {
-    /// Whenever it accesses the account. Fees for the beneficiary do not count: the block pays
+pub enum ConflictRule {
+    /// Whenever it accesses the account or the slot. Fees for the beneficiary do not count: the block pays
     /// their sum once.
     AccountReads,
-    /// Only if the balance can influence the transaction: it reads the exact balance, or it needs a
-    /// payment that arrived earlier in the block. Other payments to an account commute.
-    ///
-    /// This is the engine's rule. Under it, a transaction does not wait for its sender's nonce either.
+    /// A balance counts only if it can influence the transaction: it reads the exact balance, or it needs a
+    /// payment that arrived earlier in the block. Other payments to an account commute. A transaction does not wait
+    /// for its sender's nonce either.
     CreditsCommute,
+    /// A change of a slot counts only if the commit [cannot repair](SlotTrace::repairable) the transaction. This is the
+    /// engine's rule.
+    Repairs,
 }
 
 /// A part of the state that transactions can conflict over.
@@ -46,6 +54,16 @@ pub struct Need {
 pub struct Dependencies {
     /// One list for each transaction, sorted by the index of the earlier transaction.
     needs: Vec<Vec<Need>>,
+    /// For each transaction, the last change of each slot that a repair spares it. `None` if the rule has no repairs.
+    repaired: Option<Vec<Vec<Need>>>,
+}
+
+/// A change of a slot.
+#[derive(Clone, Copy, Debug)]
+struct SlotChange {
+    tx: usize,
+    /// The number of the slot's first changes that this transaction needs.
+    needed: usize,
 }
 
 /// The last transactions that changed an account.
@@ -117,19 +135,22 @@ impl Place {
 impl Dependencies {
     /// Computes the dependencies from `traces`, which are in block order. `beneficiary` receives
     /// the fees of the block.
-    pub fn new(traces: &[TransactionTrace], beneficiary: Address, rule: BalanceRule) -> Self {
+    pub fn new(traces: &[TransactionTrace], beneficiary: Address, rule: ConflictRule) -> Self {
         let mut state = Changes::default();
+        let mut repaired = Vec::new();
         let needs = traces.iter().enumerate().map(|(tx, trace)| {
+            repaired.push(state.repaired_for(trace, rule));
             let mut needs = state.seen_by(trace, beneficiary, rule);
             needs.sort_unstable_by_key(|need| (need.on, need.place));
             needs.dedup_by_key(|need| (need.on, need.place));
-            state.record(tx, trace);
+            state.record(tx, trace, rule);
             needs
         });
-        Self { needs: needs.collect() }
+        let needs = needs.collect();
+        Self { needs, repaired: (rule == ConflictRule::Repairs).then_some(repaired) }
     }
 
-    /// Uses the given needs, one list for each transaction.
+    /// Uses the given needs, one list for each transaction. Nothing is known about repairs.
     ///
     /// # Panics
     /// If a transaction needs itself or a later one.
@@ -142,7 +163,7 @@ impl Dependencies {
                 "transaction {tx} needs a later one: {needs:?}"
             );
         }
-        Self { needs }
+        Self { needs, repaired: None }
     }
 
     /// Number of transactions.
@@ -178,29 +199,114 @@ impl Dependencies {
     /// the transaction that has the need.
     #[must_use]
     pub fn without(&self, mut is_gone: impl FnMut(usize, &Need) -> bool) -> Self {
-        let left =
-            self.needs.iter().enumerate().map(|(tx, needs)| {
+        let mut left = |lists: &Vec<Vec<Need>>| -> Vec<Vec<Need>> {
+            let of_transaction = |(tx, needs): (usize, &Vec<Need>)| {
                 needs.iter().filter(|need| !is_gone(tx, need)).copied().collect()
-            });
-        Self { needs: left.collect() }
+            };
+            lists.iter().enumerate().map(of_transaction).collect()
+        };
+        Self { needs: left(&self.needs), repaired: self.repaired.as_ref().map(left) }
+    }
+
+    /// Whether these dependencies leave out the conflicts that the engine repairs.
+    pub const fn has_repairs(&self) -> bool {
+        self.repaired.is_some()
+    }
+
+    /// The last change of each slot that `tx` has read, if a repair spares it the wait.
+    pub fn repaired(&self, tx: usize) -> &[Need] {
+        self.repaired.as_ref().and_then(|lists| lists.get(tx)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The last change of each slot that `tx` has read, and whether a repair spares it the wait.
+    pub(crate) fn slot_reads(&self, tx: usize) -> impl Iterator<Item = (Need, bool)> {
+        let slots = self.needs(tx).iter().filter(|need| matches!(need.place, Place::Slot(..)));
+        let needed = slots.map(|need| (*need, false));
+        let all = needed.chain(self.repaired(tx).iter().map(|need| (*need, true)));
+        // The needs are sorted, and a repaired change is the latest. So the last entry of each slot stays.
+        let mut latest = BTreeMap::new();
+        latest.extend(all.map(|read| (read.0.place, read)));
+        latest.into_values()
+    }
+
+    /// The dependencies on an engine without repairs, as under [`ConflictRule::CreditsCommute`].
+    #[must_use]
+    pub fn without_repairs(&self) -> Self {
+        let of_transaction = |tx| {
+            let accounts =
+                self.needs(tx).iter().filter(|need| !matches!(need.place, Place::Slot(..)));
+            accounts.copied().chain(self.slot_reads(tx).map(|(need, _)| need)).collect()
+        };
+        Self::from_needs((0..self.len()).map(of_transaction).collect())
+    }
+
+    /// The slots for which repairs leave fewer than half of the changes to wait for. A few can remain, such as the first
+    /// write to an empty slot.
+    pub fn repaired_places(&self) -> BTreeSet<Place> {
+        let mut changes = BTreeMap::<Place, BTreeMap<usize, bool>>::new();
+        for need in (0..self.len()).flat_map(|tx| self.repaired(tx)) {
+            changes.entry(need.place).or_default().insert(need.on, false);
+        }
+        for (_, need) in self.iter() {
+            changes.entry(need.place).or_default().insert(need.on, true);
+        }
+        changes.retain(|_, is_awaited| {
+            2 * is_awaited.values().filter(|is_awaited| **is_awaited).count() < is_awaited.len()
+        });
+        changes.into_keys().collect()
     }
 }
 
-/// The last change of every place so far.
+impl ConflictRule {
+    /// The number of the slot's first changes that `read` needs, of the `earlier` ones.
+    const fn needed(self, read: &SlotTrace, earlier: usize) -> usize {
+        match self {
+            Self::Repairs => earlier.saturating_sub(read.repairable),
+            Self::AccountReads | Self::CreditsCommute => earlier,
+        }
+    }
+}
+
+/// The last transactions of `changes`, without those that a later one has waited for.
+fn providers(changes: &[SlotChange]) -> impl Iterator<Item = usize> {
+    let mut implied = 0;
+    let open = changes.iter().enumerate().rev().map_while(move |(index, change)| {
+        let is_open = index >= implied;
+        implied = implied.max(change.needed);
+        is_open.then_some(change.tx)
+    });
+    open.take(MAX_PROVIDERS)
+}
+
+/// The changes of every place so far.
 #[derive(Debug, Default)]
 struct Changes {
     accounts: AddressMap<Account>,
-    slots: HashMap<(Address, U256), usize>,
+    slots: HashMap<(Address, U256), Vec<SlotChange>>,
     last_fee: Option<usize>,
 }
 
 impl Changes {
+    fn of_slot(&self, read: &SlotTrace) -> &[SlotChange] {
+        self.slots.get(&(read.address, read.slot)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The last changes of the transaction's slots, as far as it does not need them.
+    fn repaired_for(&self, trace: &TransactionTrace, rule: ConflictRule) -> Vec<Need> {
+        let repaired = trace.slots.iter().filter_map(|read| {
+            let changes = self.of_slot(read);
+            let last = changes[rule.needed(read, changes.len())..].last()?;
+            Some(Need { on: last.tx, place: Place::Slot(read.address, read.slot), at: read.first })
+        });
+        repaired.collect()
+    }
+
     /// The recorded changes that the transaction read.
     fn seen_by(
         &self,
         trace: &TransactionTrace,
         beneficiary: Address,
-        rule: BalanceRule,
+        rule: ConflictRule,
     ) -> Vec<Need> {
         let mut needs = Vec::new();
         for accessed in &trace.accounts {
@@ -211,13 +317,16 @@ impl Changes {
             let is_exact = accessed.balance == BalanceUse::Exact;
             if let Some(account) = self.accounts.get(&address) {
                 let tolerates = match rule {
-                    BalanceRule::AccountReads => Change::Balance,
-                    BalanceRule::CreditsCommute => accessed.tolerates,
+                    ConflictRule::AccountReads => Change::Balance,
+                    ConflictRule::CreditsCommute | ConflictRule::Repairs => accessed.tolerates,
                 };
                 add(account.identity.beyond(tolerates), Place::Account(address));
                 let place = Place::Balance(address);
                 match (rule, accessed.balance) {
-                    (BalanceRule::CreditsCommute, BalanceUse::AtLeast(required)) => {
+                    (
+                        ConflictRule::CreditsCommute | ConflictRule::Repairs,
+                        BalanceUse::AtLeast(required),
+                    ) => {
                         account.balances.providers(required).for_each(|on| add(Some(on), place));
                     }
                     _ => add(account.balances.last(), place),
@@ -232,7 +341,10 @@ impl Changes {
             let mut add = |on: Option<usize>, place| {
                 needs.extend(on.map(|on| Need { on, place, at: read.first }));
             };
-            add(self.slots.get(&(address, slot)).copied(), Place::Slot(address, slot));
+            let changes = self.of_slot(read);
+            for on in providers(&changes[..rule.needed(read, changes.len())]) {
+                add(Some(on), Place::Slot(address, slot));
+            }
             let wiped = self.accounts.get(&address).and_then(|account| account.wiped);
             add(wiped, Place::Account(address));
         }
@@ -240,7 +352,7 @@ impl Changes {
     }
 
     /// Records the changes of transaction `tx`.
-    fn record(&mut self, tx: usize, trace: &TransactionTrace) {
+    fn record(&mut self, tx: usize, trace: &TransactionTrace, rule: ConflictRule) {
         for accessed in &trace.accounts {
             if !(accessed.changes_balance() || accessed.changes_more || accessed.wipes) {
                 continue;
@@ -255,7 +367,8 @@ impl Changes {
             }
         }
         for slot in trace.slots.iter().filter(|slot| slot.changes) {
-            self.slots.insert((slot.address, slot.slot), tx);
+            let changes = self.slots.entry((slot.address, slot.slot)).or_default();
+            changes.push(SlotChange { tx, needed: rule.needed(slot, changes.len()) });
         }
         if trace.pays_fee {
             self.last_fee = Some(tx);

@@ -26,11 +26,13 @@ const ARBOS: Address = address!("A4b05FffffFffFFFFfFFfffFfffFFfffFfFfFFFf");
 /// What a survey from traces says about its figures.
 pub const ESTIMATE_NOTE: &str = "This is an estimate from the node's traces. Warpline has executed and verified nothing. \
     Traces do not show reads of balances, the moment of an access, or the state behind a chain's own precompiles and fees. \
-    The estimate is too high where these cause conflicts. It counts gas as time, which overstates the saving: `warpline report --rpc` times the transactions.";
+    The estimate is too high where these cause conflicts. Traces do not show which conflicts Warpline repairs either, so each one counts. \
+    The estimate counts gas as time, which overstates the saving: `warpline report --rpc` times the transactions.";
 
 /// What a report from traces says about its figures.
 pub const TIMED_NOTE: &str = "This is an estimate from the node's traces, and Warpline has verified nothing. Traces do not show \
-    reads of balances, or the state behind a chain's own precompiles and fees. The estimate is too high where these cause conflicts.";
+    reads of balances, or the state behind a chain's own precompiles and fees. The estimate is too high where these cause conflicts. \
+    Traces do not show which conflicts Warpline repairs either, so each one counts, and token payments to one account can gain more.";
 
 /// The accounts in an answer of the tracer.
 pub type TracedState = BTreeMap<Address, TracedAccount>;

@@ -7,7 +7,7 @@
 //! - [`Dependencies`] lists the earlier transactions that each transaction depends on.
 //! - [`Timeline`] combines them with execution times. It gives the critical path, which is a lower
 //!   bound for any number of cores, and in-order schedules.
-//! - [`simulate`] models the engine's scheduler.
+//! - [`simulate`] models the engine's scheduler, with the engine's own policy.
 //! - [`conflicts`] computes how much faster the block would be without a given dependency.
 //! - [`MainCauses`] ranks the causes of a block's dependencies, with the same result in every run.
 //! - [`hot_sets`] finds the places that must change together to make a block faster.
@@ -34,7 +34,7 @@ pub use analysis::{BlockAnalysis, CONFLICT_CORES, CORES, CoresAnalysis};
 pub use bottleneck::{Bottleneck, Bottlenecks, HotVariable, Remedy, SourceLine};
 pub use conflicts::{Cause, Conflict, conflicts};
 pub use cost::{BadPrice, CorePrice, core_seconds_per_gigagas};
-pub use dependencies::{BalanceRule, Dependencies, Need, Place};
+pub use dependencies::{ConflictRule, Dependencies, Need, Place};
 pub use fees::{FeePoint, Market, capacity, worst_case_speedup};
 pub use gas::timed_by_gas;
 pub use hot::{HotSet, hot_sets};

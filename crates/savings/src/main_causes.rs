@@ -9,7 +9,7 @@ use alloy_primitives::Address;
 use warpline_engine::TransactionTrace;
 
 use crate::{
-    BalanceRule, CONFLICT_CORES, Conflict, Dependencies, Granularity, Timeline, conflicts,
+    CONFLICT_CORES, Conflict, ConflictRule, Dependencies, Granularity, Timeline, conflicts,
     timed_by_gas,
 };
 
@@ -35,10 +35,10 @@ pub struct MainCauses {
 
 impl MainCauses {
     /// Ranks the causes in `traces`, which are in block order. `beneficiary` receives the fees.
-    pub fn new(traces: &[TransactionTrace], beneficiary: Address) -> Self {
+    pub fn new(traces: &[TransactionTrace], beneficiary: Address, rule: ConflictRule) -> Self {
         let traces = timed_by_gas(traces.to_vec());
         let times: Vec<_> = traces.iter().map(|trace| trace.took).collect();
-        let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
+        let dependencies = Dependencies::new(&traces, beneficiary, rule);
         let timeline = Timeline::new(&times, &dependencies);
         let main = Self {
             total: timeline.total(),

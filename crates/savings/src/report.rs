@@ -26,7 +26,7 @@ pub use csv::TableError;
 pub use fees::{FeeReport, Scenario};
 pub use focus::{Focus, FocusSpan, Step};
 pub use plots::PlotError;
-pub use survey::{Ranking, SurveyReport, SurveyedBlock, SurveyedConflict};
+pub use survey::{EARLIER_RULE_NOTE, Ranking, SurveyReport, SurveyedBlock, SurveyedConflict};
 pub use totals::{CoresRow, MeasuredRow, Totals, WastedWork};
 pub use whole::{WholeBlocks, WholeSteps, WholeTimes};
 

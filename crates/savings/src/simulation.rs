@@ -1,13 +1,14 @@
-//! A simulation of the engine's scheduler on any number of cores.
+//! A simulation of the engine's scheduler on any number of cores. The engine's own [`policy`] makes its decisions.
 //!
-//! - Workers start transactions in block order, on the values that exist at that time.
-//! - A transaction waits for an earlier one that funds its sender, or changes its sender's code.
-//! - A transaction that read a value before an earlier transaction changed it is executed again.
-//! - Once two calls of the same function conflicted, later calls wait for each other: before they
-//!   start or, with [`Granularity::Segments`], before the conflicting read.
+//! - Workers start transactions in block order, on the values that exist at that time. Commits are in block order.
+//! - A transaction that has read a value before an earlier one changed it is executed again, unless its execution has
+//!   recorded the slot, and the commit can repair it. The slot's [`Heat`] decides what is recorded.
+//! - While the [`ClassScore`] says so, a call starts only after the previous call of its class is committed.
 //!
-//! The simulation has no costs for publishing, validating and committing, and none for shared
-//! caches and memory. It also detects conflicts immediately. So measured speed-ups are lower.
+//! The simulation has no batches, and knows no earlier block. It has no costs for recording, publishing, validating and
+//! committing, and none for shared caches and memory. So measured speed-ups are lower.
+//!
+//! [`policy`]: warpline_engine::policy
 
 use std::{
     cmp::Reverse,
@@ -15,9 +16,10 @@ use std::{
     time::Duration,
 };
 
-use alloy_primitives::Address;
+use alloy_primitives::{Address, map::HashMap};
+use warpline_engine::policy::{Class, ClassScore, Distance, Heat, Sharing, Verdict};
 
-use crate::{Granularity, Need, Place, Schedule, Span, Timeline};
+use crate::{Need, Place, Schedule, Span, Timeline};
 
 /// What the engine knows about a transaction before it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,92 +34,123 @@ pub struct Call {
     pub has_input: bool,
 }
 
-impl Call {
-    /// Calls with the same class are likely to conflict.
-    const fn class(&self) -> (Option<Address>, [u8; 4]) {
-        (self.to, self.selector)
-    }
-}
-
-/// Simulates the execution of `calls` on `cores`, with the times and dependencies of `timeline`.
+/// Simulates the execution of `calls` on `cores`, with the times and dependencies of `timeline`. The engine repairs
+/// transactions only if the dependencies [have repairs](crate::Dependencies::has_repairs).
 ///
-/// With [`Granularity::Segments`] transactions may pause, as in the engine. A span then includes
-/// the pauses. An execution also counts if it started too early but read the conflicting values
-/// late enough.
+/// An execution also counts if it started too early, but read the conflicting values late enough.
 ///
 /// # Panics
 /// If `cores` is zero, or if `calls` and `timeline` have different numbers of transactions.
-pub fn simulate(
-    timeline: &Timeline<'_>,
-    calls: &[Call],
-    cores: usize,
-    granularity: Granularity,
-) -> Schedule {
+pub fn simulate(timeline: &Timeline<'_>, calls: &[Call], cores: usize) -> Schedule {
     assert!(cores > 0, "a schedule needs at least one core");
     assert_eq!(calls.len(), timeline.times.len(), "one call for each transaction");
-    Simulation::new(timeline, calls, cores, granularity).run()
+    Simulation::new(timeline, calls, cores).run()
 }
 
-/// State of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    /// Not executed yet, or to be executed again.
-    Open,
-    /// A worker is executing it.
-    Running {
-        /// When the execution will end.
-        end: Duration,
-    },
-    /// The last execution has ended.
-    Ended {
-        /// When that execution started.
-        start: Duration,
-        /// When that execution ended.
-        end: Duration,
-    },
+/// The read of a slot that an earlier transaction has changed.
+#[derive(Clone, Copy, Debug)]
+struct SlotRead {
+    /// The slot's last change.
+    last: Need,
+    /// The transaction that has made its first change.
+    first_writer: usize,
+    is_repairable: bool,
+    /// How the last execution has read the slot.
+    sharing: Sharing,
+}
+
+#[derive(Debug, Default)]
+struct Transaction {
+    /// An index into the scores.
+    class: usize,
+    /// The transaction before it in its class.
+    previous: Option<usize>,
+    reads: Vec<SlotRead>,
+    /// The slots that it changes, and that later transactions read.
+    writes: BTreeSet<Place>,
+    /// The start of its last execution.
+    start: Duration,
+    /// The commit executes a transaction on final values, and records nothing.
+    is_speculative: bool,
+    /// The end of its valid execution.
+    executed: Option<Duration>,
+    committed: Option<Duration>,
+    /// The transactions that will learn at its end that they have missed its change of a place.
+    outdated: Vec<(usize, Place)>,
+    /// The same for its commit.
+    outdated_at_commit: Vec<(usize, Place)>,
+    /// The next call of its class, if that waits for its commit.
+    held_back: Option<usize>,
+}
+
+impl Transaction {
+    fn read(&self, place: Place) -> Option<&SlotRead> {
+        let index = self.reads.binary_search_by_key(&place, |read| read.last.place).ok()?;
+        Some(&self.reads[index])
+    }
+
+    fn sharing(&self, place: Place) -> Option<Sharing> {
+        self.read(place).map(|read| read.sharing)
+    }
+
+    fn records(&self, read: &SlotRead) -> bool {
+        self.is_speculative && read.sharing.is_recorded()
+    }
 }
 
 struct Simulation<'a> {
     timeline: &'a Timeline<'a>,
-    calls: &'a [Call],
-    granularity: Granularity,
-    states: Vec<State>,
-    /// The pauses of each transaction's last execution: the progress at the pause, and the total
-    /// time paused up to and including it.
-    pauses: Vec<Vec<(Duration, Duration)>>,
-    /// For each transaction, the ones that wait for its end.
-    waiting: Vec<Vec<usize>>,
-    /// The next transaction in block order.
+    cores: usize,
+    transactions: Vec<Transaction>,
+    heats: HashMap<Place, Heat>,
+    scores: Vec<ClassScore>,
+    /// The engine forms classes only at the first conflict.
+    has_classes: bool,
+    /// The first transaction that no worker has taken.
     next: usize,
+    next_commit: usize,
     /// Transactions to be executed before `next`.
-    retries: BTreeSet<usize>,
-    /// Classes of calls that have conflicted.
-    classes: BTreeSet<(Option<Address>, [u8; 4])>,
+    ready: BTreeSet<usize>,
     idle: Vec<usize>,
+    /// The end, the transaction and the worker of each execution.
     running: BinaryHeap<Reverse<(Duration, usize, usize)>>,
     now: Duration,
     schedule: Schedule,
 }
 
 impl<'a> Simulation<'a> {
-    fn new(
-        timeline: &'a Timeline<'a>,
-        calls: &'a [Call],
-        cores: usize,
-        granularity: Granularity,
-    ) -> Self {
-        let count = calls.len();
+    fn new(timeline: &'a Timeline<'a>, calls: &[Call], cores: usize) -> Self {
+        let mut transactions: Vec<Transaction> = Vec::with_capacity(calls.len());
+        let mut last_calls = HashMap::<Class, usize>::default();
+        let mut first_writers = HashMap::<Place, usize>::default();
+        for (tx, call) in calls.iter().enumerate() {
+            let new_class = last_calls.len();
+            let previous = last_calls.insert(Class::of(call.sender, call.to, &call.selector), tx);
+            let class = previous.map_or(new_class, |previous| transactions[previous].class);
+            let mut reads = Vec::new();
+            for (last, is_repairable) in timeline.dependencies.slot_reads(tx) {
+                transactions[last.on].writes.insert(last.place);
+                let first_writer = *first_writers.entry(last.place).or_insert(last.on);
+                reads.push(SlotRead {
+                    last,
+                    first_writer,
+                    is_repairable,
+                    sharing: Sharing::Private,
+                });
+            }
+            transactions.push(Transaction { class, previous, reads, ..Transaction::default() });
+        }
         Self {
             timeline,
-            calls,
-            granularity,
-            states: vec![State::Open; count],
-            pauses: vec![Vec::new(); count],
-            waiting: vec![Vec::new(); count],
+            cores,
+            transactions,
+            heats: HashMap::default(),
+            scores: vec![ClassScore::default(); last_calls.len()],
+            has_classes: false,
             next: 0,
-            retries: BTreeSet::new(),
-            classes: BTreeSet::new(),
-            idle: (0..cores.min(count)).rev().collect(),
+            next_commit: 0,
+            ready: BTreeSet::new(),
+            idle: (0..cores.min(calls.len())).rev().collect(),
             running: BinaryHeap::new(),
             now: Duration::ZERO,
             schedule: Schedule::default(),
@@ -143,143 +176,189 @@ impl<'a> Simulation<'a> {
                 self.end(tx, worker);
             }
         }
-        // Only the last execution of each transaction counts.
-        let mut seen = vec![false; self.calls.len()];
-        for span in self.schedule.spans.iter_mut().rev() {
-            span.counts = !std::mem::replace(&mut seen[span.transaction], true);
-        }
+        debug_assert_eq!(self.next_commit, self.transactions.len(), "each wait ends");
         self.schedule.makespan = self.now;
         self.schedule
     }
 
-    /// Chooses the next transaction that has no known obstacle.
+    /// Chooses a transaction to repeat, or the next one that its class does not hold back.
     fn choose(&mut self) -> Option<usize> {
+        if let Some(tx) = self.ready.pop_first() {
+            return Some(tx);
+        }
         loop {
-            let tx = match self.retries.pop_first() {
-                Some(tx) => tx,
-                None if self.next < self.calls.len() => {
-                    self.next += 1;
-                    self.next - 1
-                }
-                None => return None,
-            };
-            match self.known_obstacle(tx) {
-                Some(on) => self.waiting[on].push(tx),
+            let tx = self.next;
+            let Transaction { class, previous, .. } = *self.transactions.get(tx)?;
+            self.next += 1;
+            match previous.filter(|on| self.scores[class].waits() && *on >= self.next_commit) {
+                Some(on) => self.transactions[on].held_back = Some(tx),
                 None => return Some(tx),
             }
         }
     }
 
-    /// Lets `worker` start `tx`.
     fn start(&mut self, tx: usize, worker: usize) {
-        let mut pauses = Vec::new();
-        let mut waited = Duration::ZERO;
-        if self.granularity == Granularity::Segments {
-            let mut reads: Vec<(Duration, Duration)> = Vec::new();
-            for need in self.timeline.dependencies.needs(tx) {
-                if let State::Running { end } = self.states[need.on]
-                    && self.is_known(tx, need)
-                {
-                    reads.push((need.at.time.min(self.timeline.times[tx]), end));
-                }
-            }
-            reads.sort_unstable();
-            for (at, end) in reads {
-                waited += end.saturating_sub(self.now + at + waited);
-                pauses.push((at, waited));
-            }
-        }
-        let end = self.now + self.timeline.times[tx] + waited;
-        self.pauses[tx] = pauses;
-        self.states[tx] = State::Running { end };
-        self.running.push(Reverse((end, tx, worker)));
-        if self.granularity == Granularity::Segments {
-            // Transactions that were waiting for `tx` may start now: they can pause before the
-            // conflicting read.
-            let waiting = std::mem::take(&mut self.waiting[tx]);
-            let known = |later: &usize| {
-                let mut needs = self.timeline.dependencies.needs(*later).iter();
-                needs.any(|need| need.on == tx && self.is_known(*later, need))
+        let (earlier, rest) = self.transactions.split_at_mut(tx);
+        let transaction = &mut rest[0];
+        transaction.start = self.now;
+        transaction.is_speculative = tx != self.next_commit;
+        for read in &mut transaction.reads {
+            read.sharing = if self.timeline.dependencies.has_repairs() {
+                let distance = match earlier[read.first_writer].executed {
+                    Some(_) => Distance::of(tx - read.last.on, self.cores),
+                    None => Distance::Unwritten,
+                };
+                self.heats.entry(read.last.place).or_default().read(distance)
+            } else {
+                Sharing::Exact
             };
-            let (may_begin, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(known);
-            self.waiting[tx] = left;
-            self.retries.extend(may_begin);
         }
-    }
-
-    /// Whether the engine can predict `need` before `tx` runs.
-    fn is_known(&self, tx: usize, need: &Need) -> bool {
-        let (call, other) = (&self.calls[tx], &self.calls[need.on]);
-        let same_sender = match need.place {
-            Place::Account(address) | Place::Balance(address) => address == call.sender,
-            Place::Slot(..) => false,
-        };
-        let same_class = call.has_input && call.class() == other.class();
-        same_sender || (same_class && self.classes.contains(&call.class()))
-    }
-
-    /// The latest unfinished transaction that `tx` is known to depend on. If transactions may
-    /// pause, only those that have not started count.
-    fn known_obstacle(&self, tx: usize) -> Option<usize> {
-        let blocks = |need: &&Need| match self.states[need.on] {
-            State::Open => true,
-            State::Running { .. } => self.granularity == Granularity::Transactions,
-            State::Ended { .. } => false,
-        };
-        let needs = self.timeline.dependencies.needs(tx).iter().rev();
-        let mut open = needs.filter(blocks);
-        open.find(|need| self.is_known(tx, need)).map(|need| need.on)
-    }
-
-    fn has_ended(&self, tx: usize) -> bool {
-        matches!(self.states[tx], State::Ended { .. })
-    }
-
-    /// Ends the current execution of `transaction`.
-    fn end(&mut self, transaction: usize, worker: usize) {
-        let waited = self.pauses[transaction].last().map_or(Duration::ZERO, |(_, waited)| *waited);
-        let (end, start) = (self.now, self.now - self.timeline.times[transaction] - waited);
-        let span = Span { worker, transaction, start, end, counts: false };
-        self.schedule.spans.push(span);
-        self.states[transaction] = State::Ended { start, end };
-        match self.missed(transaction) {
-            Some(on) => self.retry(transaction, on),
-            None => {
-                let released = std::mem::take(&mut self.waiting[transaction]);
-                self.retries.extend(released);
-            }
+        let time = self.timeline.times[tx];
+        if transaction.reads.iter().any(|read| transaction.records(read)) {
+            self.schedule.recorded += 1;
+            self.schedule.recorded_time += time;
         }
+        self.running.push(Reverse((self.now + time, tx, worker)));
     }
 
-    /// The latest transaction whose change came too late for the last execution of `tx`.
-    fn missed(&self, tx: usize) -> Option<usize> {
-        let State::Ended { start, .. } = self.states[tx] else { return None };
-        let read_at = |need: &Need| match self.granularity {
-            Granularity::Transactions => start,
-            Granularity::Segments => {
-                let at = need.at.time.min(self.timeline.times[tx]);
-                let waits = self.pauses[tx].iter().take_while(|(paused_at, _)| *paused_at <= at);
-                start + at + waits.last().map_or(Duration::ZERO, |(_, waited)| *waited)
-            }
-        };
-        let needs = self.timeline.dependencies.needs(tx).iter().rev();
-        let mut missed = needs.filter(|need| match self.states[need.on] {
-            State::Ended { end, .. } => read_at(need) < end,
-            State::Open | State::Running { .. } => true,
+    /// Ends the current execution of `tx`.
+    fn end(&mut self, tx: usize, worker: usize) {
+        self.judge_slots(tx);
+        self.judge_class(tx);
+        let missed = self.missed(tx);
+        self.schedule.spans.push(Span {
+            worker,
+            transaction: tx,
+            start: self.transactions[tx].start,
+            end: self.now,
+            counts: missed.is_none(),
         });
-        missed.next().map(|need| need.on)
+        match missed.map(|need| self.awaited(tx, need)) {
+            None => self.finish(tx),
+            Some(need) if self.visible(tx, &need).is_some() => self.repeat(tx, need.place),
+            Some(Need { on, place, .. }) if self.is_deferred(tx, place) => {
+                self.transactions[on].outdated_at_commit.push((tx, place));
+            }
+            Some(Need { on, place, .. }) => self.transactions[on].outdated.push((tx, place)),
+        }
     }
 
-    /// Schedules `tx` again, because it missed a change by `on`: at once, or after `on` has ended.
-    fn retry(&mut self, tx: usize, on: usize) {
-        if self.calls[tx].class() == self.calls[on].class() && self.calls[tx].has_input {
-            self.classes.insert(self.calls[tx].class());
+    /// The change after which `tx` is repeated, as it has `missed` one. A conflict puts a slot on trial. So the next
+    /// execution records the slot, and does not need its last change.
+    fn awaited(&self, tx: usize, missed: Need) -> Need {
+        let will_record = |read: &&SlotRead| {
+            read.is_repairable && matches!(read.sharing, Sharing::Private | Sharing::Constant)
+        };
+        let read = self.transactions[tx].read(missed.place).filter(will_record);
+        Need { on: read.map_or(missed.on, |read| read.first_writer), ..missed }
+    }
+
+    /// Whether `tx` sees a change of `place` only after its commit.
+    fn is_deferred(&self, tx: usize, place: Place) -> bool {
+        self.transactions[tx].sharing(place) == Some(Sharing::Repaired)
+    }
+
+    /// Since when `tx` can see the change that it needs.
+    fn visible(&self, tx: usize, need: &Need) -> Option<Duration> {
+        let writer = &self.transactions[need.on];
+        if self.is_deferred(tx, need.place) { writer.committed } else { writer.executed }
+    }
+
+    /// The latest change that came too late for the last execution of `tx`, and that no repair makes up for.
+    fn missed(&self, tx: usize) -> Option<Need> {
+        let transaction = &self.transactions[tx];
+        let unrecorded = transaction.reads.iter().filter(|read| !transaction.records(read));
+        let needs = self.timeline.dependencies.needs(tx).iter();
+        let missed = needs.chain(unrecorded.map(|read| &read.last)).filter(|need| {
+            let read_at = transaction.start + need.at.time.min(self.timeline.times[tx]);
+            self.visible(tx, need).is_none_or(|since| read_at < since)
+        });
+        missed.max_by_key(|need| need.on).copied()
+    }
+
+    /// An execution tries a repair for each slot that is on trial.
+    fn judge_slots(&mut self, tx: usize) {
+        let transaction = &self.transactions[tx];
+        let is_on_trial =
+            |read: &&SlotRead| transaction.records(read) && read.sharing == Sharing::Trial;
+        for read in transaction.reads.iter().filter(is_on_trial) {
+            let heat = self.heats.entry(read.last.place).or_default();
+            if !read.is_repairable {
+                heat.judge(Verdict::Strike);
+            } else if transaction.writes.contains(&read.last.place) {
+                heat.judge(Verdict::Credit);
+            }
         }
-        self.states[tx] = State::Open;
-        if self.has_ended(on) {
-            self.retries.insert(tx);
-        } else {
-            self.waiting[on].push(tx);
+    }
+
+    /// A class learns whether a call has needed the exact result of the previous one, if that was there to read.
+    fn judge_class(&mut self, tx: usize) {
+        let transaction = &self.transactions[tx];
+        let was_executed = |previous: &usize| {
+            self.transactions[*previous].executed.is_some_and(|end| end <= transaction.start)
+        };
+        let Some(previous) = transaction.previous.filter(|on| self.has_classes && was_executed(on))
+        else {
+            return;
+        };
+        let is_exact = |read: &SlotRead| read.last.on == previous && read.sharing == Sharing::Exact;
+        let is_account =
+            |need: &Need| need.on == previous && !matches!(need.place, Place::Slot(..));
+        let depended = transaction.reads.iter().any(is_exact)
+            || self.timeline.dependencies.needs(tx).iter().any(is_account);
+        let score = &mut self.scores[transaction.class];
+        *score = score.after(depended);
+    }
+
+    /// Schedules `tx` again, because it has missed a change of `place`. The slot and the class learn from that.
+    fn repeat(&mut self, tx: usize, place: Place) {
+        let transaction = &self.transactions[tx];
+        let counts = match transaction.sharing(place) {
+            Some(sharing) if self.timeline.dependencies.has_repairs() => {
+                let heat = self.heats.entry(place).or_default();
+                heat.judge(if sharing.is_recorded() { Verdict::Strike } else { Verdict::Conflict });
+                heat.is_exact()
+            }
+            _ => true,
+        };
+        if counts {
+            self.has_classes = true;
+            let score = &mut self.scores[transaction.class];
+            *score = score.after(true);
+        }
+        self.ready.insert(tx);
+    }
+
+    /// Keeps the result of `tx`, and commits all that is ready.
+    fn finish(&mut self, tx: usize) {
+        self.transactions[tx].executed = Some(self.now);
+        for (reader, place) in std::mem::take(&mut self.transactions[tx].outdated) {
+            self.repeat(reader, place);
+        }
+        while self.transactions.get(self.next_commit).is_some_and(|next| next.executed.is_some()) {
+            self.commit(self.next_commit);
+            self.next_commit += 1;
+        }
+    }
+
+    fn commit(&mut self, tx: usize) {
+        let transaction = &mut self.transactions[tx];
+        transaction.committed = Some(self.now);
+        for place in &transaction.writes {
+            self.heats.entry(*place).or_default().write();
+        }
+        for read in &transaction.reads {
+            let is_used = read.sharing == Sharing::Repaired
+                && transaction.records(read)
+                && transaction.writes.contains(&read.last.place);
+            if is_used {
+                let verdict = Verdict::Used(Distance::of(tx - read.last.on, self.cores));
+                self.heats.entry(read.last.place).or_default().judge(verdict);
+            }
+        }
+        self.ready.extend(transaction.held_back);
+        for (reader, place) in std::mem::take(&mut transaction.outdated_at_commit) {
+            self.repeat(reader, place);
         }
     }
 }

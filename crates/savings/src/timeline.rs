@@ -4,12 +4,12 @@ use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
 use crate::Dependencies;
 
-/// Where a transaction can wait for another one.
+/// From when on a transaction needs the result of another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Granularity {
-    /// Only before it starts. It then runs without pauses.
+    /// From its start.
     Transactions,
-    /// Also before it first reads what the other one changes.
+    /// From its first read of what the other one changes. The engine never waits there, so it gains this only by chance.
     Segments,
 }
 
@@ -51,6 +51,10 @@ pub struct Schedule {
     pub spans: Vec<Span>,
     /// Time until the last execution ends.
     pub makespan: Duration,
+    /// The number of executions that record a slot for a repair.
+    pub recorded: usize,
+    /// Their time, without the cost of the recording.
+    pub recorded_time: Duration,
 }
 
 impl Schedule {

@@ -24,7 +24,7 @@ from pyarrow import dataset, fs
 
 from .plan import block_name, location, plan
 
-TABLES = ["replay", "conflicts", "transactions", "times"]
+TABLES = ["replay", "conflicts", "transactions", "without_repairs", "times"]
 """Tasks read tables in this order, and write them in the opposite order.
 
 The file of `replay` says which blocks are complete, so the others must be at least as new."""

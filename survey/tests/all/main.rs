@@ -51,7 +51,7 @@ fn run(
 /// The files of the tables that must be equal on every run.
 fn exact_files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
-    for table in ["replay", "conflicts"] {
+    for table in ["replay", "conflicts", "without_repairs"] {
         for entry in fs::read_dir(folder.join(table)).into_iter().flatten() {
             let path = entry.unwrap().path();
             files.insert(path.strip_prefix(folder).unwrap().to_owned(), fs::read(&path).unwrap());
@@ -227,6 +227,28 @@ fn an_unusable_input_costs_no_other() {
     });
     assert_eq!((summary.agreeing, errors.len()), (BLOCKS - 1, 1));
     assert!(errors[0].contains("blocks.capture#0: the capture is damaged"), "{errors:?}");
+}
+
+#[test]
+fn a_survey_of_an_earlier_release_keeps_its_rule_and_a_new_one_gives_both_figures() {
+    let survey = survey(Question::Parallel);
+    let [new, old] = [(); 2].map(|()| TempDir::new().unwrap());
+    let both = run(&survey, new.path(), 1, |_| {});
+    let on_eight = |speedups: &Option<warpline_survey::Speedups>| {
+        speedups.as_ref().unwrap().on_cores[2].1.value
+    };
+    assert!(on_eight(&both.speedups) > on_eight(&both.without_repairs));
+    let [reported, _] = warpline_survey::report(new.path()).unwrap().without_repairs().unwrap();
+    assert!((reported - on_eight(&both.without_repairs)).abs() < 1e-9);
+
+    // As on a worker of Spark, only the description shows the rule.
+    fs::create_dir(old.path().join("replay")).unwrap();
+    let description =
+        r#"{"schema": "warpline.survey.v1", "question": {"ask": "parallel"}, "file_range": 1000}"#;
+    fs::write(old.path().join("_survey.json"), description).unwrap();
+    let continued = run(&survey, old.path(), 1, |_| {});
+    assert_eq!((continued.speedups, continued.without_repairs), (both.without_repairs, None));
+    assert_eq!(warpline_survey::report(old.path()).unwrap().without_repairs(), None);
 }
 
 #[test]

@@ -20,7 +20,7 @@ use warpline_profile::{Causes, Observed, abi::Abis, gas_times, observe};
 use warpline_replay::{Sample, TRACED_CASE};
 use warpline_replay_command::replay;
 use warpline_savings::{
-    BalanceRule, BlockAnalysis, BlockRecord, Bottlenecks, CONFLICT_CORES, Dependencies, Names,
+    BlockAnalysis, BlockRecord, Bottlenecks, CONFLICT_CORES, ConflictRule, Dependencies, Names,
     Place, Timeline, Variant, hot_sets,
     report::{Answering, Report, Settings, TimedBlock, WholeTimes},
 };
@@ -490,7 +490,7 @@ impl Session {
     /// Learns the names in a block, its first bottleneck, and its part of the answer.
     fn explain(&mut self, record: &BlockRecord, keys: &[Observed]) {
         let dependencies =
-            Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
+            Dependencies::new(&record.traces, record.beneficiary, ConflictRule::Repairs);
         names::add(&mut self.names, &self.abis, &dependencies, &Observed::merged_keys(keys));
         let (times, causes) = (gas_times(&record.traces), Causes::new(&self.abis, keys));
         let timeline = Timeline::new(&times, &dependencies);
@@ -554,6 +554,7 @@ impl Session {
         }
         let answer = self.answering.finish(assumptions, &settings.names);
         let mut verdict = vec![Styled(STRONG, answer.sentence()).to_string()];
+        verdict.extend(answer.repairs_sentence());
         verdict.extend(answer.whole_block_sentence());
         verdict.extend(answer.warning().map(|it| Styled(BAD, it).to_string()));
         let written = files.write(&Document {

@@ -11,7 +11,7 @@ use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
 use warpline_limits::FileLimit;
-use warpline_savings::estimate::ESTIMATE_NOTE;
+use warpline_savings::{estimate::ESTIMATE_NOTE, report::EARLIER_RULE_NOTE};
 use warpline_survey::{
     Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
     estimates::{Estimates, holds_estimates},
@@ -189,7 +189,7 @@ fn estimate(
         if sample.is_none() {
             speedups.limit.margin = 0.0;
         }
-        print_speedups(&printer, speedups)?;
+        print_speedups(&printer, speedups, None)?;
         printer.line(ESTIMATE_NOTE)?;
     }
     printer.line(Styled(
@@ -327,7 +327,10 @@ fn print(
     let blocks = Styled(STRONG, format_args!("{}{of}", counted(summary.blocks(), "block")));
     printer.line(format_args!("{blocks}: {}", parts.join(", ")))?;
     if let Some(speedups) = &summary.speedups {
-        print_speedups(&printer, speedups)?;
+        print_speedups(&printer, speedups, summary.without_repairs.as_ref())?;
+        if summary.without_repairs.is_none() {
+            printer.line(EARLIER_RULE_NOTE)?;
+        }
     }
     if !summary.verdicts.is_empty() {
         printer.line(Styled(STRONG, "transactions  under the other gas schedule"))?;
@@ -348,7 +351,11 @@ fn print(
 }
 
 /// Prints a column for each number of cores.
-fn print_speedups(printer: &Printer, speedups: &Speedups) -> anyhow::Result<()> {
+fn print_speedups(
+    printer: &Printer,
+    speedups: &Speedups,
+    without_repairs: Option<&Speedups>,
+) -> anyhow::Result<()> {
     let columns = speedups.on_cores.iter().map(|(cores, estimate)| (cores.to_string(), *estimate));
     let columns: Vec<_> = columns.chain([("any".to_owned(), speedups.limit)]).collect();
     let line = |title: &str, cell: &dyn Fn(&(String, Estimate)) -> String| {
@@ -362,6 +369,11 @@ fn print_speedups(printer: &Printer, speedups: &Speedups) -> anyhow::Result<()> 
         printer.line(Styled(FAINT, note))?;
     } else if speedups.limit.margin > 0.0 {
         printer.line(line("margin", &|(_, estimate)| format!("±{:.2}", estimate.margin)))?;
+    }
+    if let Some(Speedups { on_cores, limit }) = without_repairs {
+        let estimates = on_cores.iter().map(|(_, estimate)| estimate).chain([limit]);
+        let cells: String = estimates.map(|estimate| format!("{:>7.2}x", estimate.value)).collect();
+        printer.line(format_args!("no repairs{cells}"))?;
     }
     Ok(())
 }

@@ -48,7 +48,7 @@ fn a_profile_names_all_hot_slots_and_a_check_notices_them() {
     let (hot, free, folder) = (called(TWO_COUNTERS, "32"), called(OWN_SLOT, "32"), folder(&[]));
     let found = crate::json(&profile(&hot, folder.path(), &["--json", "-"]).success());
     assert_eq!(
-        [&found["transactions"], &found["users"], &found["speedup"]],
+        [&found["transactions"], &found["users"], &found["speedup_without_repairs"]],
         [&json!(64), &json!(32), &json!(1.0)]
     );
     // In one block, only the first call changes the time.
@@ -65,6 +65,39 @@ fn a_profile_names_all_hot_slots_and_a_check_notices_them() {
         stderr(&profile(&hot, folder.path(), &["--check"]).code(1))
             .contains("slot 1 is a new hot variable")
     );
+}
+
+#[test]
+fn a_profile_marks_the_conflicts_that_warpline_repairs() {
+    // Adds one to slot 0. Then it takes the next number from slot 1, and stores the caller under 256 times that number.
+    let numbered = "0x5f546001015f55336001546001018060015560081b55";
+    let folder = folder(&[]);
+    for (code, is_parallel, marks) in
+        [(TWO_COUNTERS, true, json!([true, true])), (numbered, false, json!([true, null]))]
+    {
+        // Three users are too few for a load, so a verdict repeats their call.
+        for (users, figures, with, without) in [
+            ("32", "", "speedup", "speedup_without_repairs"),
+            ("3", "/verdicts/0", "speedup_with_repairs", "speedup"),
+        ] {
+            let dev = called(code, users);
+            let options = ["--json", "found.json", "--sarif", "found.sarif"];
+            let screen = stdout(&profile(&dev, folder.path(), &options).success());
+            let [json, sarif] = ["found.json", "found.sarif"]
+                .map(|name| fs::read_to_string(folder.path().join(name)).unwrap());
+            let json: Value = json.parse().unwrap();
+            let found = json.pointer(figures).unwrap();
+            assert_eq!(found[without], 1.0, "{found}");
+            assert_eq!(found[with].as_f64().unwrap() > 4.0, is_parallel, "{found}");
+            let variables = found["bottlenecks"][0]["variables"].as_array().unwrap();
+            let marked = Value::from_iter(variables.iter().map(|hot| hot["repaired"].clone()));
+            assert_eq!(marked, marks, "{found}");
+            assert_eq!(screen.contains("x with Warpline's repairs"), is_parallel, "{screen}");
+            for text in [screen, sarif] {
+                assert!(text.contains("only other engines need a change"), "{text}");
+            }
+        }
+    }
 }
 
 #[test]

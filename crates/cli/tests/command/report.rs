@@ -52,7 +52,10 @@ fn a_report_on_generated_blocks_names_the_conflicts() {
     // The dependencies do not depend on the measured times.
     let share = |at: usize| json["blocks"][at]["critical_gas_share"].as_f64().unwrap();
     assert!((share(0) - 1.0).abs() < 1e-9, "each mint depends on the one before: {}", share(0));
-    assert!((share(1) - 1.0).abs() < 1e-9 && share(2) < 0.9, "{} and {}", share(1), share(2));
+    assert!(share(1) < 0.9 && share(2) < 0.9, "{} and {}", share(1), share(2));
+    let unrepaired = |at: usize| json["blocks"][at]["bound_without_repairs"].as_f64().unwrap();
+    assert!((unrepaired(1) - 1.0).abs() < 1e-9, "only repairs let the naive game run in parallel");
+    assert!(unrepaired(2) > 1.0);
     assert_eq!(json["blocks"][1]["job"], "game");
     assert_eq!(blocks.lines().count(), 1 + 3 * 2);
     assert!(conflicts.lines().count() > 1 && conflicts.contains("nextId"));

@@ -123,6 +123,11 @@ impl<'c> Crowd<'c> {
         link(calls.map(|it| it.each_ref()), |it| self.shards(it))
     }
 
+    /// The shared slots that each user changes, and for which the engine would repair a call that follows an equal one.
+    pub(crate) fn repaired(&self) -> BTreeSet<Place> {
+        self.sample.repairable(self.usual(), &self.later[1])
+    }
+
     /// The number of places over which the users spread.
     pub(crate) fn shards(&self, place: Place) -> u16 {
         let count = |it: &Key| if let Key::Shard(count) = it { *count } else { 1 };

@@ -88,7 +88,7 @@ impl Verdict {
             }
             _ => Kind::Parallel,
         };
-        let slot = |it: &HotVariable| Some(Place::Slot(it.address, it.slot?.into()));
+        let slot = HotVariable::slot_place;
         let is_sharded =
             |it: &HotVariable| crowd.shards(slot(it).unwrap_or(Place::Account(it.address))) > 1;
         figures
@@ -157,6 +157,12 @@ impl Verdict {
         }
     }
 
+    pub(super) fn add_repairs(&mut self, crowd: &Crowd<'_>) {
+        let repaired = crowd.repaired();
+        let left = crowd.dependencies().without(|_, need| repaired.contains(&need.place));
+        self.figures.add_repairs(&crowd.times(), &left, &repaired);
+    }
+
     pub(super) fn list_accesses(&mut self, crowd: &Crowd<'_>, causes: &Causes<'_>) {
         let places = crowd
             .places()
@@ -175,7 +181,12 @@ impl Verdict {
         let limit = CONFLICT_CORES as f64;
         Self {
             verdict: Kind::ReadOnly,
-            figures: Figures { speedup: Some(limit), limit, ..Figures::default() },
+            figures: Figures {
+                speedup: Some(limit),
+                speedup_with_repairs: Some(limit),
+                limit,
+                ..Figures::default()
+            },
             ..Self::default()
         }
     }

@@ -63,6 +63,9 @@ pub struct Answer {
     pub after: Pace,
     #[serde(flatten)]
     pub speedups: Speedups,
+    /// The computed speed-up of an engine without repairs. `None` if the blocks do not show repairs, so that all figures
+    /// lack them.
+    pub speedup_without_repairs: Option<f64>,
     /// The speed-up without any conflict.
     pub limit: f64,
     /// The threads on which this run has measured the overhead. `None` if the built-in fit applies alone.
@@ -108,7 +111,7 @@ pub struct Speedups {
     pub speedup: f64,
     /// `None` for a measured speed-up.
     pub range: Option<[f64; 2]>,
-    /// The in-order schedule in time, without pauses and overhead.
+    /// The in-order schedule in time, without overhead.
     pub in_order: f64,
 }
 
@@ -148,6 +151,7 @@ pub struct Answering {
     /// The forecast for `threads`, to compare with the measurement.
     on_threads: Duration,
     by_cores: [Duration; CORES.len()],
+    without_repairs: Option<Duration>,
     without_conflicts: Duration,
     /// Without conflicts and without overhead.
     ideal: Duration,
@@ -206,6 +210,10 @@ impl Answering {
         self.transactions += times.len();
         self.gas += block.gas;
         self.forecast.add(&own);
+        if dependencies.has_repairs() {
+            *self.without_repairs.get_or_insert_default() +=
+                forecast(&dependencies.without_repairs(), self.cores).expected;
+        }
         self.on_threads +=
             self.threads.map_or(Duration::ZERO, |it| forecast(dependencies, it).expected);
         self.by_cores
@@ -317,6 +325,7 @@ impl Answering {
             before: pace(self.measured.is_some(), 1.0, 1.0),
             after: pace(is_measured, speedup, fee_share),
             speedups: Speedups { speedup, range, ..computed },
+            speedup_without_repairs: self.without_repairs.map(speedup_of),
             limit,
             overhead_threads: self.threads,
             fee_share,

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{ms, ratio};
+use super::{forecast::Forecast, ms, ratio};
 use crate::BlockAnalysis;
 
 /// Figures of one block. Times are in milliseconds.
@@ -26,13 +26,17 @@ pub struct BlockRow {
     pub gas: u64,
     /// Time of sequential execution.
     pub sequential_ms: f64,
+    /// Sum of the times of the transactions, from which the computed figures come.
+    pub traced_ms: f64,
     /// Parallel execution, by number of threads.
     pub measured: Vec<BlockMeasured>,
-    /// Highest possible speed-up on any number of cores, if transactions never pause.
+    /// Highest possible speed-up on any number of cores, by the critical path of whole transactions.
     pub bound: f64,
-    /// As [`bound`](Self::bound), but every access to an account counts as a read of its balance.
+    /// As [`bound`](Self::bound), but on an engine without repairs.
+    pub bound_without_repairs: f64,
+    /// As [`bound_without_repairs`](Self::bound_without_repairs), but every access to an account counts as a read of its balance.
     pub bound_by_accounts: f64,
-    /// As [`bound`](Self::bound), but transactions may pause before a conflicting read.
+    /// As [`bound`](Self::bound), but a transaction needs each value only from its first read on.
     pub bound_of_segments: f64,
     /// Gas on the critical path, as a part of the block's gas.
     pub critical_gas_share: f64,
@@ -55,6 +59,37 @@ pub struct BlockMeasured {
     pub speedup: f64,
     /// Number of wasted executions, counted in one run.
     pub wasted: usize,
+    /// The same figures as computed, without a correction by the measurement.
+    pub forecast: BlockForecast,
+}
+
+/// The computed speed-up of a block with the engine's overhead, and the inputs of that overhead.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct BlockForecast {
+    /// Speed-up over sequential execution.
+    pub speedup: f64,
+    /// Length of the simulated schedule.
+    pub simulated_ms: f64,
+    /// Time of its wasted executions.
+    pub wasted_ms: f64,
+    /// Number of its executions that record a slot.
+    pub recorded: usize,
+    /// Time of these executions.
+    pub recorded_ms: f64,
+}
+
+impl BlockForecast {
+    fn new(block: &BlockAnalysis<'_>, cores: usize) -> Self {
+        let forecast = Forecast::new(&block.timeline(), &block.record.calls, cores, 0.0);
+        let schedule = block.simulated(cores);
+        Self {
+            speedup: ratio(ms(forecast.sequential), ms(forecast.expected)),
+            simulated_ms: ms(schedule.makespan),
+            wasted_ms: ms(schedule.wasted()),
+            recorded: schedule.recorded,
+            recorded_ms: ms(schedule.recorded_time),
+        }
+    }
 }
 
 /// Possible speed-ups of a block on a given number of cores.
@@ -83,6 +118,7 @@ impl BlockRow {
                 core_ms: ms(measured.sample.core_time),
                 speedup: ratio(sequential_ms, parallel_ms),
                 wasted: measured.wasted().executions,
+                forecast: BlockForecast::new(block, measured.threads),
             }
         });
         let cores = block.cores.iter().map(|it| BlockCores {
@@ -105,8 +141,10 @@ impl BlockRow {
             transactions: record.traces.len(),
             gas: record.gas_used,
             sequential_ms,
+            traced_ms: total,
             measured: measured.collect(),
             bound: bound(&block.critical),
+            bound_without_repairs: bound(&block.critical_without_repairs),
             bound_by_accounts: bound(&block.critical_by_accounts),
             bound_of_segments: bound(&block.critical_of_segments),
             critical_gas_share,

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::{gas_time, ms, ratio};
 use crate::{
-    BlockAnalysis, Cause, MainCauses, Names, Place, conflicts::waiting_time, names::hex_of,
+    BlockAnalysis, Cause, ConflictRule, MainCauses, Names, Place, conflicts::waiting_time,
+    names::hex_of,
 };
 
 /// A cause of dependencies, summed over the blocks in which it is among the most expensive ones or
@@ -79,7 +80,7 @@ pub(super) fn rows(analyses: &[BlockAnalysis<'_>], names: &Names) -> Vec<CauseRo
     let mut sums: BTreeMap<Cause, Sum> = BTreeMap::new();
     for block in analyses {
         let traces = &block.record.traces;
-        let main = MainCauses::new(traces, block.record.beneficiary);
+        let main = MainCauses::new(traces, block.record.beneficiary, ConflictRule::Repairs);
         for conflict in &main.conflicts {
             let (time, time_after_read) = waiting_time(&conflict.cause, traces, &block.timeline());
             let sum = sums.entry(conflict.cause).or_default();

@@ -31,6 +31,8 @@ impl Report {
             "bound_by_accounts",
             "bound_of_segments",
             "critical_gas_share",
+            "bound_without_repairs",
+            "forecast",
         ])?;
         for block in &self.blocks {
             for measured in &block.measured {
@@ -39,7 +41,11 @@ impl Report {
                     (block.sequential_ms, measured.threads, measured.width, measured.parallel_ms),
                     (measured.core_ms, measured.speedup, measured.wasted),
                     (block.bound, block.bound_by_accounts, block.bound_of_segments),
-                    block.critical_gas_share,
+                    (
+                        block.critical_gas_share,
+                        block.bound_without_repairs,
+                        measured.forecast.speedup,
+                    ),
                 ))?;
             }
         }

@@ -4,10 +4,12 @@
 
 use std::time::Duration;
 
-use crate::{Call, Granularity, Timeline, simulate};
+use crate::{Call, Timeline, simulate};
 
 /// By this factor, a schedule takes longer in the engine than in the simulation.
 const SLOWDOWN: f64 = 1.12;
+/// Recording a slot for a repair adds this share to an execution.
+const RECORDING: f64 = 0.15;
 /// The cost of each transaction. Commits run in order, so it counts as serial work.
 const PER_TRANSACTION: Duration = Duration::from_nanos(430);
 /// The cost of waking the workers, and of collecting their results.
@@ -22,9 +24,9 @@ const WEIGHTS_ERROR: f64 = 1.6;
 pub(crate) struct Forecast {
     pub(crate) sequential: Duration,
     pub(crate) expected: Duration,
-    /// The in-order schedule, without pauses and overhead.
+    /// The in-order schedule, without overhead.
     pub(crate) in_order: Duration,
-    /// If pauses gain nothing.
+    /// If no transaction gains from reading a value late.
     pub(crate) longest: Duration,
     /// If the engine has no overhead.
     pub(crate) shortest: Duration,
@@ -39,16 +41,19 @@ impl Forecast {
         weighted: f64,
     ) -> Self {
         let (sequential, in_order) = (timeline.total(), timeline.in_order(cores).makespan);
-        let simulated = simulate(timeline, calls, cores, Granularity::Segments).makespan;
+        let schedule = simulate(timeline, calls, cores);
+        let simulated = schedule.makespan;
+        let work = (sequential + schedule.wasted()).max(Duration::from_nanos(1));
+        let slowdown = SLOWDOWN + RECORDING * schedule.recorded_time.div_duration_f64(work);
         let overhead = PER_TRANSACTION.mul_f64(calls.len() as f64) + PER_BLOCK;
         let error = TIMING_ERROR + (WEIGHTS_ERROR - TIMING_ERROR) * weighted;
         Self {
             sequential,
             // The engine runs a block on one thread if more would not pay.
-            expected: sequential.min(simulated.mul_f64(SLOWDOWN) + overhead),
+            expected: sequential.min(simulated.mul_f64(slowdown) + overhead),
             in_order,
             longest: sequential
-                .min((simulated.max(in_order).mul_f64(SLOWDOWN) + overhead).mul_f64(error)),
+                .min((simulated.max(in_order).mul_f64(slowdown) + overhead).mul_f64(error)),
             shortest: simulated
                 .min(in_order)
                 .div_f64(error)

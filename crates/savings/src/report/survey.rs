@@ -17,6 +17,10 @@ const CAUSES: usize = 25;
 /// Number of causes that [`Ranking`] remembers.
 const RANKED: usize = 1 << 20;
 
+/// What a survey says about its figures if it began before Warpline repaired transactions.
+pub const EARLIER_RULE_NOTE: &str = "An earlier release has begun this survey, so all its figures count each conflict, \
+    also one that Warpline now repairs. A survey in a new folder gives both figures.";
+
 /// A block of a survey. All lengths are in gas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SurveyedBlock {
@@ -130,6 +134,8 @@ pub struct SurveyReport {
     pub(super) gas: u64,
     critical: u64,
     cores: [u64; CORES.len()],
+    /// The sums of the in-order schedules on [`CONFLICT_CORES`] cores, and of the critical paths, without repairs.
+    without_repairs: Option<[u64; 2]>,
     /// The speed-up of each block on [`CONFLICT_CORES`] cores.
     pub(super) speedups: Vec<f32>,
     causes: BTreeMap<Cause, Sum>,
@@ -150,6 +156,7 @@ impl SurveyReport {
             gas: 0,
             critical: 0,
             cores: [0; CORES.len()],
+            without_repairs: None,
             speedups: Vec::new(),
             causes: causes.into_iter().map(|cause| (cause, Sum::default())).collect(),
             failed: 0,
@@ -168,6 +175,18 @@ impl SurveyReport {
         self.critical += block.critical;
         self.cores.iter_mut().zip(block.cores).for_each(|(sum, gas)| *sum += gas);
         self.speedups.push(speedup(block.gas, block.makespan()) as f32);
+    }
+
+    /// Adds the figures without repairs of a block that has been added.
+    pub fn add_without_repairs(&mut self, block: &SurveyedBlock) {
+        let [makespan, critical] = self.without_repairs.get_or_insert_default();
+        *makespan += block.makespan();
+        *critical += block.critical;
+    }
+
+    /// Without repairs, the speed-up on [`CONFLICT_CORES`] cores and its limit. `None` if all figures lack repairs.
+    pub fn without_repairs(&self) -> Option<[f64; 2]> {
+        Some(self.without_repairs?.map(|length| speedup(self.gas, length)))
     }
 
     /// Counts a block that does not agree with its header.

@@ -28,13 +28,15 @@ pub struct Totals {
     pub currency: String,
     /// Price of a core-hour.
     pub price_core_hour: f64,
-    /// Highest possible speed-up on any number of cores, if transactions never pause.
+    /// Highest possible speed-up on any number of cores, by the critical path of whole transactions.
     pub bound: f64,
     /// Geometric mean of the blocks' bounds.
     pub bound_geomean: f64,
-    /// As [`bound`](Self::bound), but every access to an account counts as a read of its balance.
+    /// As [`bound`](Self::bound), but on an engine without repairs.
+    pub bound_without_repairs: f64,
+    /// As [`bound_without_repairs`](Self::bound_without_repairs), but every access to an account counts as a read of its balance.
     pub bound_by_accounts: f64,
-    /// As [`bound`](Self::bound), but transactions may pause before a conflicting read.
+    /// As [`bound`](Self::bound), but a transaction needs each value only from its first read on.
     pub bound_of_segments: f64,
     /// Possible speed-ups, by number of cores.
     pub cores: Vec<CoresRow>,
@@ -51,8 +53,10 @@ pub struct CoresRow {
     pub in_order: f64,
     /// With the engine's scheduler, simulated without overhead.
     pub simulated: f64,
-    /// As [`simulated`](Self::simulated), but transactions never pause.
+    /// Equals [`simulated`](Self::simulated), because the engine executes only whole transactions.
     pub simulated_whole: f64,
+    /// As [`simulated`](Self::simulated), but on an engine without repairs.
+    pub simulated_without_repairs: f64,
     /// Wasted part of the simulated execution time.
     pub simulated_wasted: f64,
 }
@@ -112,13 +116,16 @@ impl Totals {
         let core_time = sum(&|block| block.record.sequential.core_time);
         let per_ggas = core_seconds_per_gigagas(core_time, gas);
         let cores = CORES.iter().enumerate().map(|(at, cores)| {
-            let simulated = sum(&|block| block.cores[at].simulated);
+            let simulated = bound(&|block| block.cores[at].simulated);
             let wasted = ms(sum(&|block| block.cores[at].wasted));
             CoresRow {
                 cores: *cores,
                 in_order: bound(&|block| block.cores[at].in_order),
-                simulated: ratio(total, ms(simulated)),
-                simulated_whole: bound(&|block| block.cores[at].simulated_whole),
+                simulated,
+                simulated_whole: simulated,
+                simulated_without_repairs: bound(&|block| {
+                    block.cores[at].simulated_without_repairs
+                }),
                 simulated_wasted: wasted / (total + wasted).max(f64::MIN_POSITIVE),
             }
         });
@@ -138,6 +145,7 @@ impl Totals {
             bound_geomean: geometric_mean(
                 analyses.iter().map(|block| ratio(ms(block.total()), ms(block.critical.length))),
             ),
+            bound_without_repairs: bound(&|block| block.critical_without_repairs.length),
             bound_by_accounts: bound(&|block| block.critical_by_accounts.length),
             bound_of_segments: bound(&|block| block.critical_of_segments.length),
             cores: cores.collect(),

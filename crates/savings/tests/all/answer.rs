@@ -176,6 +176,14 @@ fn a_well_known_contract_has_a_name_and_no_advice() {
 }
 
 #[test]
+fn an_estimate_says_that_it_cannot_know_repairs() {
+    let estimate = answer(MS, 64, 8, None);
+    assert_eq!(estimate.speedup_without_repairs, None);
+    let page = estimate.to_estimate_html(&[], &[]).unwrap();
+    assert!(page.contains("Traces do not show which conflicts Warpline repairs"));
+}
+
+#[test]
 fn empty_blocks_have_no_picture() {
     let answer = Answering::new(8, None).finish(ASSUMED, &Names::default());
     let page = answer.to_estimate_html(&[], &[]).unwrap();

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod answer;
+mod repairs;
 mod report;
 mod timeline;
 mod workloads;

@@ -89,6 +89,7 @@ fn page(records: &[BlockRecord], settings: &Settings) -> String {
             transactions,
             lines: Vec::new(),
             remedy: None,
+            repaired: false,
         });
     }
     let assumptions = FeeAssumptions {
@@ -153,6 +154,21 @@ fn totals_are_sums_over_the_blocks() {
 }
 
 #[test]
+fn a_report_has_the_figures_with_and_without_repairs() {
+    let records = [record(Workload::Erc20Hot, 200)];
+    let Report { totals, blocks, .. } = report(&records, &settings());
+    let on_eight = totals.on(8).unwrap();
+    assert!(on_eight.simulated > 6.0 && on_eight.simulated_without_repairs < 1.1, "{on_eight:?}");
+    assert!(totals.bound > 50.0 && (totals.bound_without_repairs - 1.0).abs() < 1e-9);
+    let forecast = blocks[0].measured[0].forecast;
+    assert!((1.4..1.9).contains(&forecast.speedup) && forecast.recorded >= 90, "{forecast:?}");
+    assert!(
+        page(&records, &settings())
+            .contains("which other engines lack, the speed-up would be 1.0×")
+    );
+}
+
+#[test]
 fn the_causes_do_not_depend_on_measured_times() {
     let causes = |record: &BlockRecord| -> Vec<_> {
         let rows = report(std::slice::from_ref(record), &settings()).conflicts.into_iter();
@@ -181,7 +197,7 @@ fn the_page_needs_no_external_resources() {
     assert!(!json.contains("null"), "NaN and infinity would become null");
     let blocks = String::from_utf8(report.blocks_csv().unwrap()).unwrap();
     assert_eq!(blocks.lines().count(), 2);
-    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 16);
+    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 18);
     let conflicts = String::from_utf8(report.conflicts_csv().unwrap()).unwrap();
     assert_eq!(conflicts.lines().count(), 1 + report.conflicts.len());
 }

@@ -70,8 +70,7 @@ fn check(schedule: &Schedule, block: &Block, cores: usize, granularity: Granular
     spans.sort_by_key(|span| (span.start, span.end));
     for span in spans {
         assert!(until[span.worker] <= span.start);
-        let waited = (span.end - span.start).checked_sub(block.times[span.transaction]).unwrap();
-        assert!(waited.is_zero() || granularity == Granularity::Segments);
+        assert_eq!(span.end - span.start, block.times[span.transaction]);
         until[span.worker] = span.end;
         if span.counts {
             assert!(final_spans[span.transaction].replace(span).is_none(), "one execution counts");
@@ -125,23 +124,16 @@ proptest! {
     fn the_simulated_engine_never_beats_the_critical_path(block in blocks()) {
         let timeline = block.timeline();
         let whole = timeline.critical_path(Granularity::Transactions).length;
-        prop_assert!(timeline.critical_path(Granularity::Segments).length <= whole);
-        for granularity in GRANULARITIES {
-            let critical = timeline.critical_path(granularity).length;
-            for cores in [1, 2, 5, 64] {
-                let schedule = simulate(&timeline, &block.calls, cores, granularity);
-                check(&schedule, &block, cores, granularity);
-                prop_assert!(schedule.makespan >= critical);
-                let done: Duration =
-                    schedule.spans.iter().map(|span| span.end - span.start).sum();
-                prop_assert!(done >= timeline.total() + schedule.wasted());
-                if granularity == Granularity::Transactions {
-                    prop_assert_eq!(done, timeline.total() + schedule.wasted());
-                }
-            }
-            let alone = simulate(&timeline, &block.calls, 1, granularity);
-            prop_assert_eq!(alone.makespan, timeline.total());
+        let critical = timeline.critical_path(Granularity::Segments).length;
+        prop_assert!(critical <= whole);
+        for cores in [1, 2, 5, 64] {
+            let schedule = simulate(&timeline, &block.calls, cores);
+            check(&schedule, &block, cores, Granularity::Segments);
+            prop_assert!(schedule.makespan >= critical);
+            let done: Duration = schedule.spans.iter().map(|span| span.end - span.start).sum();
+            prop_assert_eq!(done, timeline.total() + schedule.wasted());
         }
+        prop_assert_eq!(simulate(&timeline, &block.calls, 1).makespan, timeline.total());
     }
 
     #[test]
@@ -181,7 +173,7 @@ fn the_first_ready_transaction_starts_first() {
 }
 
 #[test]
-fn transactions_can_pause_before_a_late_read() {
+fn a_late_read_shortens_the_critical_path_of_segments() {
     // Each of three transactions takes 10 ms. After 8 ms it reads what the previous one changed.
     let on = vec![vec![], vec![need(0, 8_000)], vec![need(1, 8_000)]];
     let on = Dependencies::from_needs(on);
@@ -192,38 +184,28 @@ fn transactions_can_pause_before_a_late_read() {
     assert_eq!(length(Granularity::Segments), Duration::from_millis(14));
 }
 
+/// The schedule of 32 calls of 10 ms on four cores. The first `chained` read after `read_us` what the previous one wrote.
+fn of_chain(chained: usize, read_us: u64, function: fn(u8) -> u8) -> Schedule {
+    let on = |tx| Vec::from_iter((1..chained).contains(&tx).then(|| need(tx - 1, read_us)));
+    let on = Dependencies::from_needs((0..32).map(on).collect());
+    let calls = Vec::from_iter((0..32).map(|sender| call(sender, function(sender))));
+    simulate(&Timeline::new(&ms(&[10; 32]), &on), &calls, 4)
+}
+
 #[test]
-fn calls_wait_for_each_other_after_a_conflict() {
-    // Eight calls of one function. Each depends on the previous one from its start.
-    let on = (0_usize..8).map(|tx| tx.checked_sub(1).map(|on| need(on, 0)).into_iter().collect());
-    let on = Dependencies::from_needs(on.collect());
-    let times = ms(&[10; 8]);
-    let timeline = Timeline::new(&times, &on);
-    let calls: Vec<_> = (0..8).map(|sender| call(sender, 1)).collect();
-    let schedule = simulate(&timeline, &calls, 4, Granularity::Transactions);
-    assert_eq!(schedule.makespan, Duration::from_millis(80), "the first four start together");
-    assert_eq!(schedule.wasted(), Duration::from_millis(30));
-    // Calls that read late start early and pause before the read.
-    let on =
-        (0_usize..8).map(|tx| tx.checked_sub(1).map(|on| need(on, 9_000)).into_iter().collect());
-    let late = Dependencies::from_needs(on.collect());
-    let schedule = simulate(&Timeline::new(&times, &late), &calls, 4, Granularity::Segments);
-    let whole = simulate(&Timeline::new(&times, &late), &calls, 4, Granularity::Transactions);
-    assert_eq!(whole.makespan, Duration::from_millis(80));
-    assert!(schedule.makespan <= Duration::from_millis(40), "{:?}", schedule.makespan);
-    let of_one_sender: Vec<_> = (0..8).map(|_| Call { has_input: false, ..call(1, 1) }).collect();
-    let sender = |on: &[Need]| -> Vec<Need> {
-        let place = Place::Account(Address::repeat_byte(1));
-        on.iter().map(|need| Need { place, ..*need }).collect()
-    };
-    let known = Dependencies::from_needs((0..8).map(|tx| sender(late.needs(tx))).collect());
-    let timeline = Timeline::new(&times, &known);
-    let schedule = simulate(&timeline, &of_one_sender, 4, Granularity::Transactions);
-    assert_eq!(
-        schedule.wasted(),
-        Duration::ZERO,
-        "dependencies through the nonce are known beforehand"
-    );
+fn calls_wait_for_each_other_after_a_conflict_however_late_they_read() {
+    for read_us in [0, 9_000] {
+        let schedule = of_chain(32, read_us, |_| 1);
+        assert_eq!(schedule.makespan, Duration::from_millis(320));
+        assert_eq!(schedule.wasted(), Duration::from_millis(30), "the first four start together");
+    }
+}
+
+#[test]
+fn a_waiting_class_also_holds_back_calls_without_a_dependency() {
+    assert_eq!(of_chain(4, 0, |_| 1).makespan, Duration::from_millis(320));
+    let other_class = of_chain(4, 0, |sender| u8::from(sender < 4));
+    assert_eq!(other_class.makespan, Duration::from_millis(90));
 }
 
 #[test]
@@ -232,7 +214,7 @@ fn an_empty_block_takes_no_time() {
     let timeline = Timeline::new(&[], &on);
     assert!(timeline.critical_path(Granularity::Transactions).transactions.is_empty());
     assert_eq!(timeline.in_order(2), Schedule::default());
-    assert_eq!(simulate(&timeline, &[], 2, Granularity::Segments), Schedule::default());
+    assert_eq!(simulate(&timeline, &[], 2), Schedule::default());
     assert!((timeline.speedup(Duration::ZERO) - 1.0).abs() < 1e-9);
 }
 

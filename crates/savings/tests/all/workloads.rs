@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use alloy_consensus::Transaction as _;
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_savings::{BalanceRule, Cause, Dependencies, Granularity, Place, Timeline, conflicts};
+use warpline_savings::{
+    Cause, ConflictRule, Dependencies, Granularity, Place, Timeline, conflicts,
+};
 use warpline_testkit::{BENEFICIARY, Case, Fork, Key, Tx, account};
 use warpline_workloads::{Size, Workload, artifact::COLLECTIBLE, generate};
 
 /// Highest speed-up on any number of cores, if all transactions take the same time.
-fn limit(workload: Workload, rule: BalanceRule) -> f64 {
+fn limit(workload: Workload, rule: ConflictRule) -> f64 {
     let generated = generate(workload, Size::Transactions(40), 42);
     let vm = Ethereum::new(generated.chain);
     let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
@@ -30,7 +32,7 @@ fn independent_transactions_have_no_dependencies() {
     for workload in
         [Workload::TransfersIndependent, Workload::Erc20Independent, Workload::SwapsIndependent]
     {
-        for rule in [BalanceRule::AccountReads, BalanceRule::CreditsCommute] {
+        for rule in [ConflictRule::AccountReads, ConflictRule::CreditsCommute] {
             let limit = limit(workload, rule);
             assert!((limit - 40.0).abs() < 1e-9, "{workload:?}, {rule:?}: {limit}");
         }
@@ -40,7 +42,7 @@ fn independent_transactions_have_no_dependencies() {
 #[test]
 fn calls_that_change_one_slot_form_a_chain() {
     for workload in [Workload::Erc20Hot, Workload::SwapsHot, Workload::NftMint] {
-        for rule in [BalanceRule::AccountReads, BalanceRule::CreditsCommute] {
+        for rule in [ConflictRule::AccountReads, ConflictRule::CreditsCommute] {
             let limit = limit(workload, rule);
             assert!((limit - 1.0).abs() < 1e-9, "{workload:?}, {rule:?}: {limit}");
         }
@@ -50,12 +52,12 @@ fn calls_that_change_one_slot_form_a_chain() {
 #[test]
 fn payments_to_one_account_depend_on_the_balance_rule() {
     let hot = |rule| limit(Workload::TransfersHot, rule);
-    assert!((hot(BalanceRule::AccountReads) - 1.0).abs() < 1e-9);
-    assert!((hot(BalanceRule::CreditsCommute) - 40.0).abs() < 1e-9);
+    assert!((hot(ConflictRule::AccountReads) - 1.0).abs() < 1e-9);
+    assert!((hot(ConflictRule::CreditsCommute) - 40.0).abs() < 1e-9);
     // Each sender pays the next one, which has enough money even without that payment.
     let chain = |rule| limit(Workload::TransfersChain, rule);
-    assert!((chain(BalanceRule::AccountReads) - 1.0).abs() < 1e-9);
-    assert!((chain(BalanceRule::CreditsCommute) - 40.0).abs() < 1e-9);
+    assert!((chain(ConflictRule::AccountReads) - 1.0).abs() < 1e-9);
+    assert!((chain(ConflictRule::CreditsCommute) - 40.0).abs() < 1e-9);
 }
 
 #[test]
@@ -70,7 +72,7 @@ fn a_nonce_delays_only_transactions_that_can_depend_on_it() {
         .tx(Tx::pay(busy.address, new, 1).nonce(10));
     let engine = Engine::new(Ethereum::new(case.chain().clone()), EngineConfig::with_threads(1));
     let (_, traces) = engine.unwrap().trace(&case.block(), case.state()).unwrap();
-    let dependencies = Dependencies::new(&traces, BENEFICIARY, BalanceRule::CreditsCommute);
+    let dependencies = Dependencies::new(&traces, BENEFICIARY, ConflictRule::CreditsCommute);
     let found: Vec<Vec<_>> = (0..8).map(|tx| dependencies.of(tx).collect()).collect();
     assert_eq!(found, [&[][..], &[], &[], &[], &[], &[2], &[1], &[2, 6]]);
 }
@@ -82,7 +84,7 @@ fn the_counter_of_a_collection_causes_all_dependencies() {
     let engine = Engine::new(vm, EngineConfig::with_threads(1)).unwrap();
     let (output, traces) = engine.trace(&generated.block, &generated.state).unwrap();
     let beneficiary = generated.block.header.beneficiary;
-    let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
+    let dependencies = Dependencies::new(&traces, beneficiary, ConflictRule::CreditsCommute);
     let times = vec![Duration::from_micros(10); traces.len()];
     let timeline = Timeline::new(&times, &dependencies);
     let found = conflicts(&traces, &timeline, 8);

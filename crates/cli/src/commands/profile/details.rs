@@ -52,8 +52,9 @@ fn load(load: &Load, printer: &Printer) -> io::Result<()> {
     let too_few = Styled(BAD, "Too few users to judge");
     printer.line(match load.figures.speedup {
         Some(speedup) => format!(
-            "{size} run {} as fast on {CORES} cores as on one.",
-            Styled(STRONG, format!("{speedup:.1}x"))
+            "{size} run {} as fast on {CORES} cores as on one{}.",
+            Styled(STRONG, format!("{speedup:.1}x")),
+            words::with_repairs(&load.figures)
         ),
         None if load.transactions == 0 => format!(
             "{too_few}: no function has two callers. Let {CORES} or more accounts call one."
@@ -118,6 +119,7 @@ fn variables(set: &Bottleneck, prices: &[Price], printer: &Printer) -> io::Resul
         let prices =
             prices.iter().filter(|price| variables.iter().any(|it| it.name == price.variable));
         ends.chain(words::price(&Vec::from_iter(prices)))
+            .chain(words::repaired(variables.iter().copied()))
             .try_for_each(|it| printer.line(format_args!("  {it}")))?;
     }
     Ok(())
@@ -127,11 +129,12 @@ fn verdicts(all: &[Verdict], printer: &Printer) -> io::Result<()> {
     let title = |it: &Verdict, style| {
         let gas = it.gas.unwrap_or_default();
         let engine = if it.depends_on_engine { "; sequential on Sei" } else { "" };
+        let repairs = words::with_repairs(&it.figures);
         let speedup = Styled(style, format!("{:.1}x", it.figures.speedup.unwrap_or_default()));
         printer.line(format_args!(
             "{speedup} {}{}",
             Styled(STRONG, &it.name),
-            Styled(FAINT, format_args!(", {gas} gas: {}{engine}", words::verdict(it)))
+            Styled(FAINT, format_args!(", {gas} gas: {}{repairs}{engine}", words::verdict(it)))
         ))
     };
     let causes = |it: &&Verdict| {
@@ -162,6 +165,7 @@ fn merged(same: &[&Verdict]) -> Figures {
                     other.lines.iter().filter(|it| !variable.lines.contains(it)).cloned(),
                 );
                 variable.lines.extend(new);
+                variable.repaired &= other.repaired;
             }
         }
     }

@@ -51,6 +51,7 @@ fn findings(
             text.push(price.remedy.advice().to_owned());
             text.extend(words::price(&[price]));
         }
+        text.extend(words::repaired([it]));
         // Brackets would start a link.
         let text = text.join(" ").replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
         let line = it.lines.last().map(|it| (&*it.file, it.line)).or(config.zip(Some(1)));

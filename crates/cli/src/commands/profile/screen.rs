@@ -48,7 +48,8 @@ fn load(it: &Load) -> String {
     match it.figures.speedup {
         Some(speedup) => {
             format!(
-                "As recorded, {size} run {speedup:.1}x as fast{}",
+                "As recorded, {size} run {speedup:.1}x as fast{}{}",
+                words::with_repairs(&it.figures),
                 cause(&it.figures, |_| false)
             )
         }
@@ -74,7 +75,8 @@ fn row(it: &Verdict, width: usize) -> String {
     };
     let mark = if it.depends_on_engine { '*' } else { ' ' };
     let speedup = Styled(style, format!("{speedup:.1}x{mark}"));
-    format!("{speedup}{gas:>8} gas  {name}  {}{cause}", words::verdict(it))
+    let repairs = if cause.is_empty() { String::new() } else { words::with_repairs(&it.figures) };
+    format!("{speedup}{gas:>8} gas  {name}  {}{cause}{repairs}", words::verdict(it))
 }
 
 /// Names one hot variable. A global one comes first, because it decides the verdict.
@@ -96,7 +98,7 @@ fn remedies(rows: &[&Verdict]) -> Vec<String> {
         let promise = it.figures.bottlenecks.iter().rev().find_map(|set| set.promise)?;
         Some(format!("{} {promise:.1}x", it.name))
     });
-    let kinds = grouped(slow.flat_map(|it| &it.figures.prices), |it| it.remedy);
+    let kinds = grouped(slow.clone().flat_map(|it| &it.figures.prices), |it| it.remedy);
     if kinds.is_empty() {
         return Vec::new();
     }
@@ -109,7 +111,10 @@ fn remedies(rows: &[&Verdict]) -> Vec<String> {
     for (remedy, same) in kinds.into_iter().take(MAX_REMEDIES) {
         let names = first(2, BTreeSet::from_iter(same.iter().map(|it| &it.variable)));
         lines.push(format!("  {}. {}", Styled(STRONG, names), remedy.advice()));
-        lines.extend(words::price(&same).map(|it| format!("    {it}")));
+        let variables = slow.clone().flat_map(|verdict| words::variables(&verdict.figures));
+        let advised = variables.filter(|hot| same.iter().any(|price| price.variable == hot.name));
+        let notes = words::price(&same).into_iter().chain(words::repaired(advised));
+        lines.extend(notes.map(|note| format!("    {note}")));
     }
     lines
 }

@@ -31,6 +31,22 @@ pub(super) fn variables(figures: &Figures) -> impl Iterator<Item = &HotVariable>
     figures.bottlenecks.iter().flat_map(|it| &it.variables)
 }
 
+/// Such as " (8.0x with Warpline's repairs)". Empty if they change nothing that shows.
+pub(super) fn with_repairs(figures: &Figures) -> String {
+    let [with, without] = [figures.speedup_with_repairs, figures.speedup]
+        .map(|speedup| format!("{:.1}", speedup.unwrap_or_default()));
+    if with == without { String::new() } else { format!(" ({with}x with Warpline's repairs)") }
+}
+
+/// Says for which of `variables` only other engines need a remedy.
+pub(super) fn repaired<'v>(variables: impl IntoIterator<Item = &'v HotVariable>) -> Option<String> {
+    let repaired = variables.into_iter().filter(|variable| variable.repaired);
+    let names = first(2, BTreeSet::from_iter(repaired.map(|variable| &variable.name)));
+    (!names.is_empty()).then(|| {
+        format!("Warpline repairs the conflicts on {names}, so only other engines need a change.")
+    })
+}
+
 /// The price of one remedy for each of some variables.
 pub(super) fn price(same: &[&Price]) -> Option<String> {
     let Price { call_gas, setup_gas, warning, .. } = same.first()?;

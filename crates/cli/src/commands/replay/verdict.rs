@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use warpline_engine::{Engine, Strategy};
 use warpline_profile::gas_times;
 use warpline_replay::{BlockHead, FetchError, Origin, ProofLevel, RemoteNode};
-use warpline_savings::{BalanceRule, CONFLICT_CORES, Dependencies, Timeline};
+use warpline_savings::{CONFLICT_CORES, ConflictRule, Dependencies, Timeline};
 use warpline_terminal::{megagas, ms};
 
 use crate::shared::{
@@ -124,7 +124,7 @@ fn verify<V: Family>(engine: &Engine<V>, input: &InputOf<V>) -> Result<Judged, U
             .because(format_args!("{reason}. Not checked: {}", unchecked.join(", "))));
     }
     let dependencies =
-        Dependencies::new(&traces, input.block.header.beneficiary, BalanceRule::CreditsCommute);
+        Dependencies::new(&traces, input.block.header.beneficiary, ConflictRule::Repairs);
     let gas = gas_times(&traces);
     let timeline = Timeline::new(&gas, &dependencies);
     let on_eight = timeline.in_order(CONFLICT_CORES).makespan;

@@ -10,7 +10,7 @@ use warpline_engine::{Engine, EngineConfig};
 use warpline_primitives::{Account, StateSource};
 use warpline_profile::gas_times;
 use warpline_replay_command::family::{self, Family, Input, InputOf, of_any_family};
-use warpline_savings::{BalanceRule, Dependencies, Timeline};
+use warpline_savings::{ConflictRule, Dependencies, Timeline};
 use warpline_testkit::shared_data;
 
 use super::{estimate, node};
@@ -53,7 +53,7 @@ where
     let (output, traces) = engine.trace(block, &input.parent).unwrap();
     let (gas, dependencies) = (
         gas_times(&traces),
-        Dependencies::new(&traces, block.header.beneficiary, BalanceRule::CreditsCommute),
+        Dependencies::new(&traces, block.header.beneficiary, ConflictRule::CreditsCommute),
     );
     let timeline = Timeline::new(&gas, &dependencies);
     let answers = [false, true].map(|is_diff| {

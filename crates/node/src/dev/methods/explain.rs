@@ -19,7 +19,7 @@ use warpline_engine::{ActivityLog, Engine, ExecuteOptions, Function, Strategy};
 use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_profile::{Causes, Observed, gas_times, observe};
 use warpline_savings::{
-    BalanceRule, Bottleneck, CONFLICT_CORES, Cause, Conflict, Dependencies, HotSet, MainCauses,
+    Bottleneck, CONFLICT_CORES, Cause, Conflict, ConflictRule, Dependencies, HotSet, MainCauses,
     Names, Place, Timeline, hot_sets,
 };
 
@@ -141,14 +141,16 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     });
 
     let beneficiary = block.header.beneficiary;
-    // As in the engine, payments to the same account do not conflict with each other.
-    let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
-    let main = MainCauses::new(&traces, beneficiary);
+    // As in a profile, each changed slot is a conflict, and those that the engine repairs get a mark.
+    let with_repairs = Dependencies::new(&traces, beneficiary, ConflictRule::Repairs);
+    let dependencies = with_repairs.without_repairs();
+    let main = MainCauses::new(&traces, beneficiary, ConflictRule::CreditsCommute);
     let keys = keys_of(call, &engine, &block, &state)?;
     let mut names = NameResolver::new(call, state.clone(), Observed::merged_keys(&keys));
     let sets = hot_sets(&Timeline::new(&gas_times(&traces), &dependencies));
     let conflicts = reports(&main, sets.first(), &dependencies, &mut names)?;
-    let bottlenecks = names.bottlenecks(&sets, main.total, &keys)?;
+    let mut bottlenecks = names.bottlenecks(&sets, main.total, &keys)?;
+    Bottleneck::mark_repaired(&mut bottlenecks, &with_repairs.repaired_places());
     let mut waits = Vec::new();
     for transaction in 0..dependencies.len() {
         if let Some(need) = dependencies.needs(transaction).last() {

@@ -126,7 +126,8 @@ function bottleneck({ variables, before, after }, cores) {
       element("div", { class: "wrap" }, element("a", { href: `#/address/${it.address}` }, it.name)),
       it.lines.map(({ file, line, text }) => element("div", { class: "wrap mono faint" }, `${file}:${line} ${text}`)),
     ],
-    element("div", { class: "wrap" }, it.remedy ?? "–"), number(it.transactions),
+    element("div", { class: "wrap" }, it.remedy ?? "–", it.repaired ? " Warpline repairs this conflict, so only other engines need a change." : ""),
+    number(it.transactions),
   ]));
 }
 

@@ -32,6 +32,15 @@ impl Answer {
         )
     }
 
+    /// The answer for an engine without repairs, if the blocks show them.
+    pub fn repairs_sentence(&self) -> Option<String> {
+        self.speedup_without_repairs.map(|speedup| {
+            format!(
+                "Without Warpline's repairs of transactions, which other engines lack, the speed-up would be {speedup:.1}× (computed)."
+            )
+        })
+    }
+
     /// What the answer means for a whole block, with the share of execution that this rests on.
     pub fn whole_block_sentence(&self) -> Option<String> {
         let share = self.whole_block.execution_share;
@@ -75,6 +84,7 @@ pub(super) fn section(answer: &Answer, caveat: &Markup) -> Markup {
         @if let Some(sentence) = answer.whole_block_sentence() {
             (cores::figure(answer))
             (caveat)
+            @if let Some(sentence) = answer.repairs_sentence() { p { (sentence) } }
             p { (sentence) " Fees fall only if the chain " a href="#fees" { "raises its capacity" } "." }
             (table(answer))
             (method(answer))

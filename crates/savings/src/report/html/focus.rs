@@ -43,7 +43,7 @@ pub(super) fn section(focus: &Focus) -> Result<Markup, PlotError> {
     };
     let see = format!(
         "Each transaction on this path depends on the one before it. The light part of a transaction is the \
-         time before it reads what the previous one changed; this part could run earlier.{cut}",
+         time before it reads what the previous one changed.{cut}",
     );
     let legend = [(PURPLE, "after the conflicting read")];
     let critical_path = figure(&plots::critical_path(focus)?, &see, &legend);
@@ -56,7 +56,7 @@ pub(super) fn section(focus: &Focus) -> Result<Markup, PlotError> {
                 " ms. The longest chain of dependent transactions has "
                 (count(focus.critical_path.len(), "transaction", "transactions")) " and takes "
                 (amount(focus.critical_ms)) " ms. So the speed-up cannot exceed " (times(focus.bound))
-                " while transactions run without pauses. " (count(wasted, "execution was", "executions were"))
+                " if each starts after the one before has ended. " (count(wasted, "execution was", "executions were"))
                 " wasted and had to be repeated."
             }
             (waterfall)

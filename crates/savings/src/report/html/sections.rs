@@ -48,10 +48,10 @@ pub(super) fn headline(report: &Report) -> Markup {
                 (tile(&times(cores.simulated), &format!("possible on {} cores (simulated, without overhead)", cores.cores)))
             }
             (tile(&times(totals.bound), &format!(
-                "upper limit on any number of cores if transactions run without pauses ({} on average per block)",
+                "upper limit on any number of cores, by the critical path ({} on average per block)",
                 times(totals.bound_geomean))))
-            (tile(&times(totals.bound_of_segments),
-                "upper limit if transactions can pause at conflicts"))
+            (tile(&times(totals.bound_without_repairs),
+                "upper limit without repairs, which other engines lack"))
         }
     }
 }
@@ -70,10 +70,10 @@ pub(super) fn speedups(totals: &Totals) -> Result<Markup, PlotError> {
     let svg = plots::speedups(&totals.into())?;
     let legend = [
         (GREY, "ideal: twice the cores, twice the speed"),
-        (GREEN, "in-order schedule, without pauses"),
-        (ORANGE, "simulated engine (light: without pauses)"),
+        (GREEN, "in-order schedule"),
+        (ORANGE, "simulated engine (light: without repairs)"),
         (BLUE, "measured"),
-        (PURPLE, "upper limits (light: with pauses at conflicts)"),
+        (PURPLE, "upper limits (light: without repairs)"),
     ];
     let see = "Where a line becomes flat, more cores do not help, because transactions wait for each other. \
                The measured points lie below the simulated line, because the simulation leaves out the \
@@ -86,7 +86,7 @@ pub(super) fn speedups(totals: &Totals) -> Result<Markup, PlotError> {
                 thead { tr { th { "cores" } @for row in &totals.cores { th { (row.cores) } } } }
                 tbody {
                     tr { th { "in-order schedule" } @for row in &totals.cores { td { (times(row.in_order)) } } }
-                    tr { th { "simulated, without pauses" } @for row in &totals.cores { td { (times(row.simulated_whole)) } } }
+                    tr { th { "simulated, without repairs" } @for row in &totals.cores { td { (times(row.simulated_without_repairs)) } } }
                     tr { th { "simulated" } @for row in &totals.cores { td { (times(row.simulated)) } } }
                     tr {
                         th { "measured" }
@@ -379,7 +379,7 @@ pub(super) fn blocks(report: &Report) -> Markup {
                     @for row in &report.totals.measured {
                         th { "speed-up on " (count(row.threads, "thread", "threads")) }
                     }
-                    th { "wasted executions" } th { "upper limit" } th { "upper limit with pauses" }
+                    th { "wasted executions" } th { "upper limit" } th { "upper limit without repairs" }
                     th { "gas on the critical path" }
                 } }
                 tbody { @for block in &report.blocks {
@@ -391,7 +391,7 @@ pub(super) fn blocks(report: &Report) -> Markup {
                             td.slow[measured.speedup < 0.98] { (times(measured.speedup)) }
                         }
                         td { (block.measured.last().map_or(0, |it| it.wasted)) }
-                        td { (times(block.bound)) } td { (times(block.bound_of_segments)) }
+                        td { (times(block.bound)) } td { (times(block.bound_without_repairs)) }
                         td { (percent(block.critical_gas_share)) }
                     }
                 } }
@@ -416,17 +416,17 @@ pub(super) fn method(report: &Report) -> Markup {
                 "The time and the gas of each transaction were measured in two separate sequential executions. A \
                  transaction depends on another if it read a change that the other made. Payments to the same \
                  account do not depend on each other, unless a transaction needs the money or reads the exact \
-                 balance. If every access to an account counted as a read of its balance, the upper limit would be "
-                (times(report.totals.bound_by_accounts)) " instead of " (times(report.totals.bound)) "."
+                 balance. Neither do transactions that Warpline can repair, such as token payments to one account. \
+                 Without repairs, the upper limit would be " (times(report.totals.bound_without_repairs))
+                " instead of " (times(report.totals.bound)) ". If every access to an account also counted as a read \
+                 of its balance, it would be " (times(report.totals.bound_by_accounts)) "."
             }
             p {
                 "The simulation models the engine's scheduler without overhead and without CPU caches, so it shows \
                  what the engine could reach, not what it reaches. Workers start transactions in block order. \
                  Transactions of the same sender do not wait for each other. A transaction that read an outdated value is \
-                 executed again. After a conflict, calls of the same function pause right before the conflicting \
-                 read until the earlier call has ended. “Without pauses” means that a transaction must not start \
-                 before all transactions that it depends on have ended; the critical path is then the lower limit \
-                 for the time."
+                 executed again, unless the commit repairs it. While the calls of a function keep conflicting, each \
+                 starts only after the previous one is committed. The engine's own rules decide both."
             }
         }
     }

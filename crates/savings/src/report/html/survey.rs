@@ -12,7 +12,7 @@ use crate::{
     CONFLICT_CORES,
     estimate::ESTIMATE_NOTE,
     report::{
-        SurveyReport,
+        EARLIER_RULE_NOTE, SurveyReport,
         plots::{self, BLUE, GREEN, GREY, PURPLE, PlotError},
     },
 };
@@ -23,7 +23,7 @@ impl SurveyReport {
     /// # Errors
     /// If a plot cannot be drawn.
     pub fn to_html(&self) -> Result<String, PlotError> {
-        let legend = [(GREEN, "in-order schedule, without pauses"), (PURPLE, "upper limit")];
+        let legend = [(GREEN, "in-order schedule"), (PURPLE, "upper limit")];
         Ok(page(&html! {
             (headline(self))
             (speedups(&Vec::from_iter(self.on_cores()), Some(self.bound()), &legend)?)
@@ -45,6 +45,7 @@ fn headline(report: &SurveyReport) -> Markup {
                  with the gas of those that must run one after the other."
             }
             @if report.is_estimate { p { strong { (ESTIMATE_NOTE) } } }
+            @else if report.without_repairs().is_none() { p { strong { (EARLIER_RULE_NOTE) } } }
             @if report.failed > 0 {
                 p.note {
                     "Left out: " (count(report.failed, "block", "blocks"))
@@ -54,9 +55,14 @@ fn headline(report: &SurveyReport) -> Markup {
         }
         section.tiles {
             @if let Some((cores, speedup)) = on_eight {
-                (tile(&times(speedup), &format!("possible on {cores} cores, in block order and without pauses")))
+                (tile(&times(speedup), &format!("possible on {cores} cores, in block order")))
             }
-            (tile(&times(report.bound()), "upper limit on any number of cores if transactions run without pauses"))
+            (tile(&times(report.bound()), "upper limit on any number of cores, by the critical path"))
+            @if let Some([on_eight, bound]) = report.without_repairs() {
+                (tile(&times(on_eight), &format!(
+                    "possible on {CONFLICT_CORES} cores without repairs, which other engines lack (upper limit {})",
+                    times(bound))))
+            }
             (tile(&format!("{} gas", megagas(report.gas)), &format!("in {} transactions", grouped(report.transactions))))
         }
     }
@@ -116,6 +122,9 @@ fn method(report: &SurveyReport) -> Markup {
                 (count(report.blocks, "block", "blocks")) " was executed, and its result was compared with the header. \
                  A transaction depends on another if it read a change that the other made. Payments to the same \
                  account do not depend on each other, unless a transaction needs the money or reads the exact balance."
+                @if report.without_repairs().is_some() {
+                    " Neither do transactions that Warpline can repair, such as token payments to one account."
+                }
             }
             p {
                 "A survey has no measured times, so this page has no section about repeated work, costs and fees. "

@@ -17,13 +17,13 @@ type Points = Vec<(f64, f64)>;
 #[derive(Debug, Default)]
 pub(in crate::report) struct Speedups {
     pub(in crate::report) in_order: Points,
-    pub(in crate::report) simulated_whole: Points,
+    pub(in crate::report) simulated_without_repairs: Points,
     pub(in crate::report) simulated: Points,
     pub(in crate::report) measured: Points,
-    /// The upper limit without pauses.
+    /// The upper limit.
     pub(in crate::report) bound: Option<f64>,
-    /// The upper limit with pauses.
-    pub(in crate::report) bound_of_segments: Option<f64>,
+    /// The upper limit without repairs.
+    pub(in crate::report) bound_without_repairs: Option<f64>,
 }
 
 impl From<&Totals> for Speedups {
@@ -33,11 +33,11 @@ impl From<&Totals> for Speedups {
         };
         Self {
             in_order: row(|row| row.in_order),
-            simulated_whole: row(|row| row.simulated_whole),
+            simulated_without_repairs: row(|row| row.simulated_without_repairs),
             simulated: row(|row| row.simulated),
             measured: totals.measured.iter().map(|row| (row.threads as f64, row.speedup)).collect(),
             bound: Some(totals.bound),
-            bound_of_segments: Some(totals.bound_of_segments),
+            bound_without_repairs: Some(totals.bound_without_repairs),
         }
     }
 }
@@ -47,7 +47,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
     let most = of.in_order.last().map_or(2.0, |(cores, _)| *cores);
     let points = [&of.in_order, &of.simulated, &of.measured].into_iter().flatten();
     let reached = points.map(|(_, speedup)| *speedup);
-    let top = reached.chain(of.bound_of_segments).chain(of.bound);
+    let top = reached.chain(of.bound_without_repairs).chain(of.bound);
     let top = top.fold(2.0_f64, f64::max).min(most) * 1.1;
     draw((WIDTH, 380), |area| {
         let mut chart = frame(area, [12, 44, 56])
@@ -61,7 +61,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
         let ideal =
             (0..=32).map(|step| top.min(most).powf(f64::from(step) / 32.0)).map(|it| (it, it));
         chart.draw_series(LineSeries::new(ideal, GREY.stroke_width(1)))?;
-        let bounds = of.bound_of_segments.map(|bound| (bound, PURPLE.mix(0.6)));
+        let bounds = of.bound_without_repairs.map(|bound| (bound, PURPLE.mix(0.6)));
         for (bound, colour) in
             bounds.into_iter().chain(of.bound.map(|bound| (bound, PURPLE.mix(1.0))))
         {
@@ -70,7 +70,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
         }
         for (points, colour) in [
             (&of.in_order, GREEN.mix(1.0)),
-            (&of.simulated_whole, ORANGE.mix(0.4)),
+            (&of.simulated_without_repairs, ORANGE.mix(0.4)),
             (&of.simulated, ORANGE.mix(1.0)),
         ] {
             let line = [(1.0, 1.0)].into_iter().chain(points.iter().copied());
