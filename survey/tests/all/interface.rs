@@ -14,7 +14,7 @@ fn a_survey_keeps_its_interface() {
     let schedule: GasSchedule = serde_json::from_str(r#"{"fork": "osaka"}"#).unwrap();
     for question in [Question::Parallel, Question::Gas { schedule }] {
         let folder = tempfile::tempdir().unwrap();
-        let survey = Survey { inputs: vec![blocks().join("19934116.capture")], ..survey(question) };
+        let survey = Survey { inputs: vec![blocks().join("12522062.capture")], ..survey(question) };
         run(&survey, folder.path(), 1, |_| {});
         let description = fs::read_to_string(folder.path().join("_survey.json")).unwrap();
         let description: serde_json::Value = description.parse().unwrap();

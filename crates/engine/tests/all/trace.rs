@@ -195,7 +195,7 @@ fn a_trace_counts_the_changes_that_a_repair_bridges() {
     assert_eq!(repairable(pay(), 9, &[5; 4], all.without(Technique::Repair)), [0; 4]);
     assert_eq!(repairable(pay(), 0, &[5; 4], all), [0, 0, 1, 2], "the first write costs more gas");
 
-    // The third call leaves 1, so the fourth and the sixth find too little.
+    // The balance is 10, 7, 4 and 1. The fourth call fails only with 1, and the sixth also with 4.
     let debit = |code: Asm| code.arg(0).sload(0).op(op::SUB).store_top(0);
     let spend = Asm::new().sload(0).arg(0).op(op::LT).if_top(debit);
     assert_eq!(repairable(spend, 10, &[3, 3, 3, 3, 0, 5], all), [0, 1, 2, 0, 3, 1]);

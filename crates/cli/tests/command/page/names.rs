@@ -115,22 +115,16 @@ fn a_contract_has_the_names_of_its_own_abi() {
 #[test]
 fn the_report_names_slots_with_the_given_layout() {
     let folder = TempDir::new().unwrap();
-    let token = include_str!("../../../../solidity/contracts/artifacts/Token.json");
+    let collection = include_str!("../../../../solidity/contracts/artifacts/Collectible.json");
     let label = |name: &str| format!("\"label\": \"{name}\"");
     let (abi, page) = (folder.path().join("Mine.json"), folder.path().join("report.html"));
-    fs::write(&abi, token.replace(&label("balanceOf"), &label(HOSTILE))).unwrap();
+    fs::write(&abi, collection.replace(&label("nextId"), &label(HOSTILE))).unwrap();
     let mut report = warpline();
     report.args(["report", "--threads", "1", "--repeat", "1", "--txs", "20"]);
-    report
-        .args(["--workload", "erc20-hot", "--abi"])
-        .arg(abi)
-        .arg("-o")
-        .arg(&page)
-        .assert()
-        .code(0);
+    report.args(["--workload", "nft-mint", "--abi"]).arg(abi).arg("-o").arg(&page).assert().code(0);
     let html = fs::read_to_string(page).unwrap();
     let name = HOSTILE.replace('<', "&lt;").replace('>', "&gt;");
-    assert!(html.contains(">Mine 0x") && html.contains(&format!("… {name}[0x")), "{html}");
+    assert!(html.contains(">Mine 0x") && html.contains(&format!("… {name}")), "{html}");
     assert!(!html.contains("<img"), "a name from an artefact stays text");
 }
 
