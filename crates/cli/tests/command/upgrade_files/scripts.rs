@@ -72,12 +72,12 @@ fn reports_have_the_members_of_each_release() {
 fn tables_keep_their_columns() {
     let folder = sample(SAMPLES[1]);
     run(&folder, "report captures --repeat 1 -o new.html").success();
-    for table in ["blocks", "conflicts"] {
+    for (table, added) in [("blocks", ",bound_without_repairs,forecast"), ("conflicts", "")] {
         let read =
             |name| fs::read_to_string(folder.path().join(format!("{name}-{table}.csv"))).unwrap();
         let (old, new) = (read("report"), read("new"));
         let (header, rows) = new.split_once('\n').unwrap();
-        assert_eq!(header, old.lines().next().unwrap());
+        assert_eq!(header, old.lines().next().unwrap().to_owned() + added);
         assert!(!rows.is_empty());
     }
 }
