@@ -197,7 +197,10 @@ fn is_comment(record: &Record) -> Result<bool, RowProblem> {
 fn is_formula_error(cell: &str) -> bool {
     let is_capitals = !cell.contains(char::is_lowercase) && !cell.contains(' ');
     let is_exclaimed = cell.starts_with('#') && cell.ends_with(['!', '?']) && is_capitals;
-    is_exclaimed || ["#N/A", "#NV", "#N/D", "#N/B", "#NENÍ_K_DISPOZICI"].contains(&cell)
+    // Most languages translate `#N/A` with two other letters.
+    let marks = Vec::from_iter(cell.chars().take(5));
+    let is_missing = matches!(marks[..], ['#', first, '/', second] if first.is_uppercase() && second.is_uppercase());
+    is_exclaimed || is_missing || ["#NV", "#YOK", "#NENÍ_K_DISPOZICI"].contains(&cell)
 }
 
 impl Row<'_> {
