@@ -23,6 +23,7 @@ STEPS = {"decode": "decoding", "witness": "witness", "senders": "senders", "exec
          "roots": "other roots", "state_root": "state root"}
 WORKLOADS = """transfers-independent transfers-chain transfers-hot erc20-independent erc20-hot swaps-independent swaps-hot
     nft-mint mixed""".split()
+PAYMENTS = [f"payments-{load}" for load in ["distinct", "merchants", "fee", "payouts", "relayed", "bundles", "mix"]]
 GAS_LIMIT = 4_000_000_000
 STOP_S = 10
 # A measurement counts if it has this share of the cores, and no more noise than this.
@@ -141,6 +142,21 @@ def workloads(args: Namespace) -> Iterator[str]:
     yield from left_out(rows)
 
 
+def payments(args: Namespace) -> Iterator[str]:
+    def run(*options: str) -> list[Any]:
+        rows: list[Any] = report(args.program, "bench", *PAYMENTS, "--threads", args.threads, "--repeat", args.repeat, *options)["rows"]
+        return rows
+
+    def speedup(rows: tuple[Any, ...]) -> str:
+        speedups = [row["speedup"] for row in rows]
+        return f"{median(speedups):.2f}x ({min(speedups):.2f} to {max(speedups):.2f})"
+
+    executions, builds = zip(*((run(), run("--build")) for _ in range(args.runs)), strict=True)
+    yield table(["Workload", "Sequential ms", "Executing", "Building with an access list"], (
+        [f"`{name}`", f"{median(row['sequential_ms'] for row in executed):.1f}", speedup(executed), speedup(built)]
+        for name, executed, built in zip(PAYMENTS, zip(*executions, strict=True), zip(*builds, strict=True), strict=True)))
+
+
 def serial(args: Namespace) -> Iterator[str]:
     rows = quiet_rows(args, [it for it in WORKLOADS if it.endswith("-independent")], "--serial", "--repeat", args.repeat)
     yield table(["Serial share, and computed ceiling", *filter(rows.get, rows)], (
@@ -202,4 +218,4 @@ def loop(args: Namespace) -> Iterator[str]:
 
 
 PARTS: dict[str, Callable[[Namespace], Iterator[str]]] = {
-    part.__name__: part for part in (reth, blocks, limits, workloads, serial, hostile, gas, node, history, loop)}
+    part.__name__: part for part in (reth, blocks, limits, workloads, payments, serial, hostile, gas, node, history, loop)}
