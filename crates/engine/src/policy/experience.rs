@@ -7,6 +7,9 @@ use alloy_primitives::map::HashMap;
 /// The most keys in one experience. They take less than 1 MiB.
 const MAX_REMEMBERED: usize = 4_096;
 
+/// A score lasts for this many blocks. So a slot whose repairs have once failed gets a new trial, however few its writes.
+const MAX_AGE: u64 = 16;
+
 /// The scores of slots or classes in earlier blocks. A block learns nothing from a block with its own number, so a
 /// measurement that repeats a block times first executions.
 #[derive(Debug)]
@@ -38,7 +41,9 @@ impl<K: Hash + Eq, S: Copy + Default + PartialEq> Experience<K, S> {
 
     #[inline]
     pub(crate) fn score(&self, key: &K) -> S {
-        let lesson = self.lessons.get(key).filter(|lesson| lesson.block != self.block);
+        let is_recent =
+            |lesson: &&Lesson<S>| (1..=MAX_AGE).contains(&self.block.abs_diff(lesson.block));
+        let lesson = self.lessons.get(key).filter(is_recent);
         lesson.map(|lesson| lesson.score).unwrap_or_default()
     }
 
@@ -70,12 +75,21 @@ mod tests {
                 experience.remember(0, 7);
             }
             assert!(experience.lessons.len() <= MAX_REMEMBERED);
-            assert_eq!(experience.score(&key), 0, "the same block");
-            experience.block += 1;
-            assert_eq!(experience.score(&0), 7);
         }
-        assert_eq!(experience.score(&1), 0);
+        experience.block += 1;
+        assert_eq!([0, 1, 99_999].map(|key| experience.score(&key)), [7, 0, 7]);
         experience.remember(0, 0);
         assert_eq!(experience.score(&0), 0);
+    }
+
+    #[test]
+    fn a_score_serves_only_the_next_blocks() {
+        let mut experience = Experience::default();
+        experience.remember("slot", 7);
+        let scores = [0, 1, MAX_AGE, MAX_AGE + 1].map(|block| {
+            experience.block = block;
+            experience.score(&"slot")
+        });
+        assert_eq!(scores, [0, 7, 7, 0]);
     }
 }

@@ -94,7 +94,7 @@ pub struct Heat {
     has_conflicted: bool,
     /// Whether a worker may have a copy of the unwritten slot.
     pub(crate) is_copied: bool,
-    /// Whether the slot has had a verdict in this block.
+    /// Whether the slot's repairs have had a verdict in this block.
     is_judged: bool,
 }
 
@@ -138,18 +138,21 @@ impl Heat {
         }
     }
 
-    /// Returns whether this is the first verdict of the block.
+    /// Returns whether this is the block's first verdict on the slot's repairs.
     pub fn judge(&mut self, verdict: Verdict) -> bool {
-        let is_needless = |distance| distance != Distance::Near && !self.has_conflicted;
         let score = match verdict {
-            Verdict::Conflict => self.score,
-            Verdict::Used(distance) if is_needless(distance) => self.score - 1,
+            Verdict::Conflict => {
+                self.has_conflicted = true;
+                return false;
+            }
+            Verdict::Used(Distance::Far | Distance::Unwritten) if !self.has_conflicted => {
+                self.score - 1
+            }
             Verdict::Credit | Verdict::Used(_) => self.score + 1,
             Verdict::Strike => self.score - STRIKE,
             Verdict::Pinned => EXACT,
         };
         self.score = score.clamp(EXACT, MAX_SCORE);
-        self.has_conflicted |= verdict == Verdict::Conflict;
         !std::mem::replace(&mut self.is_judged, true)
     }
 
