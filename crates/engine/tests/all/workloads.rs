@@ -102,6 +102,21 @@ fn payments_are_repaired_and_swaps_are_repeated() {
     assert_eq!((swaps.repairs, swaps.reexecutions), (0, 50));
 }
 
+/// The workloads use the same addresses in other ways, so some of what the engine has learnt is wrong.
+#[test]
+fn what_earlier_blocks_have_shown_decides_about_no_result() {
+    let engine = Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(4)).unwrap();
+    let twice = Workload::ALL.into_iter().flat_map(|workload| [workload; 2]);
+    for (later, workload) in (0..).zip(twice) {
+        let mut generated = generate(workload, Size::Transactions(40), 42);
+        generated.block.header.number += later % 2;
+        let engine = engine.with_vm(Ethereum::new(generated.chain));
+        let expected = engine.execute_reference(&generated.block, &generated.state).unwrap();
+        let output = engine.execute_with(&generated.block, &generated.state, Strategy::Parallel(4));
+        assert_eq!(expected.compare(&output.unwrap()), Ok(()), "{workload:?}");
+    }
+}
+
 #[test]
 fn blocks_of_one_transaction() {
     for workload in Workload::ALL {
