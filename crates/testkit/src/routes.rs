@@ -51,13 +51,12 @@ impl fmt::Debug for Route {
     }
 }
 
-/// All routes.
-pub fn all() -> &'static [Route] {
-    static ALL: LazyLock<Vec<Route>> = LazyLock::new(|| {
-        let groups = [through_stack(), as_operands(), read_from_memory(), overwritten(), others()];
-        groups.into_iter().flatten().collect()
+/// All routes, in groups of one kind. Some kinds have hundreds.
+pub fn kinds() -> &'static [Vec<Route>; 6] {
+    static KINDS: LazyLock<[Vec<Route>; 6]> = LazyLock::new(|| {
+        [through_stack(), as_operands(), read_from_memory(), overwritten(), transient(), others()]
     });
-    &ALL
+    &KINDS
 }
 
 /// Adds the contract that routes call.
@@ -236,16 +235,27 @@ fn overwritten() -> Vec<Route> {
     routes.collect()
 }
 
+fn transient() -> Vec<Route> {
+    let asm = Asm::new;
+    let transient = |name, code| Route::new(name, Fork::Cancun, code);
+    let low_bit = || asm().push(1).op(op::AND);
+    vec![
+        transient("a transient value", asm().push(0).op(op::TSTORE).apply(op::TLOAD, &[0])),
+        transient("the key of TLOAD", low_bit().apply(op::TSTORE, &[0, 7]).op(op::TLOAD)),
+        transient("the key of TSTORE", {
+            low_bit().push(7).ops(&[op::SWAP1, op::TSTORE]).apply(op::TLOAD, &[0])
+        }),
+    ]
+}
+
 fn others() -> Vec<Route> {
     let asm = Asm::new;
     let old = |name, code| Route::new(name, Fork::Frontier, code);
-    let transient = |name, code| Route::new(name, Fork::Cancun, code);
     let created = |name, code| Route::new(name, Fork::Constantinople, code);
     // Adds the two lowest bits to the address of the first of four JUMPDESTs.
     let target =
         |distance| asm().push(3).ops(&[op::AND, op::PC, op::ADD]).push(distance).op(op::ADD);
     let landing = asm().ops(&[op::JUMPDEST; 4]).op(op::GAS);
-    let low_bit = || asm().push(1).op(op::AND);
     // The init code begins with STOP.
     let as_init = in_memory().push(0).mstore_top(0);
     vec![
@@ -267,11 +277,6 @@ fn others() -> Vec<Route> {
         }),
         old("a call that returns too little", {
             call(in_memory(), IDENTITY, [SPARE, 8], [WORD, 32]).mload(WORD)
-        }),
-        transient("a transient value", asm().push(0).op(op::TSTORE).apply(op::TLOAD, &[0])),
-        transient("the key of TLOAD", low_bit().apply(op::TSTORE, &[0, 7]).op(op::TLOAD)),
-        transient("the key of TSTORE", {
-            low_bit().push(7).ops(&[op::SWAP1, op::TSTORE]).apply(op::TLOAD, &[0])
         }),
         created("the salt of CREATE2", asm().apply(op::CREATE2, &[0, 0, 0])),
         created("the code of CREATE2", as_init.apply(op::CREATE2, &[0, 0, 64, 0])),

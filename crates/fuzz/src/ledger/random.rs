@@ -34,7 +34,10 @@ impl Ledger {
         }
         initial.retain(|(.., value)| !value.is_zero());
         // A ledger has few kinds of escapes, because one would hide a fault in the other.
-        let routes = dice.several(0, 3, |dice| &routes::all()[dice.index(routes::all().len())]);
+        let routes = dice.several(0, 3, |dice| {
+            let kind = &routes::kinds()[dice.index(routes::kinds().len())];
+            &kind[dice.index(kind.len())]
+        });
         let is_oversized = dice.once_in(12);
         let mut author = Author { dice, slots, routes, is_oversized, function: 0, shown: 0 };
         let functions = (0..FUNCTIONS).map(|function| author.function(function)).collect();

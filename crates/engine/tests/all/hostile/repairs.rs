@@ -104,7 +104,7 @@ fn each_operation_with_the_value_as_each_operand() {
 
 #[test]
 fn each_route_of_a_value() {
-    check_successful(routes::all().iter().map(|route| {
+    check_successful(routes::kinds().iter().flatten().map(|route| {
         // Only every third transaction takes the route. Otherwise a route that creates or pays would
         // always conflict at the contract's account.
         let is_third = asm().push(3).arg(1).ops(&[op::MOD, op::ISZERO]);
