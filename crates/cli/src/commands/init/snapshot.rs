@@ -87,14 +87,15 @@ impl SnapshotArgs {
         let database = Database::create(staging.path(), &genesis, datadir.options())?;
         let chain =
             Chain::in_database(database, EngineConfig::with_threads(1), ChainOptions::default())?;
-        let mut trust = Trust { hash: self.block_hash, ..Trust::default() };
+        let trust = Trust { hash: self.block_hash, ..Trust::default() };
         #[cfg(feature = "peg")]
         let chain = {
             let mut chain = chain;
             self.peg.bind_once(&mut chain)?;
-            trust.anchors_from = self.peg.anchors_from()?;
             chain
         };
+        #[cfg(feature = "peg")]
+        let trust = Trust { anchors_from: self.peg.anchors_from()?, ..trust };
         Ok((chain, trust))
     }
 }
