@@ -36,6 +36,8 @@ pub(crate) struct SpeedCheck {
     useful: Duration,
     /// The time of discarded executions.
     wasted: Duration,
+    /// The same at the first slow comparison. Each conflicting class wastes some time until it waits.
+    first_waste: Option<Duration>,
     /// When the last comparison was made.
     since: Instant,
     commits: u32,
@@ -58,6 +60,7 @@ impl SpeedCheck {
             started,
             useful: Duration::ZERO,
             wasted: Duration::ZERO,
+            first_waste: None,
             since: started,
             commits: 0,
             executing: Duration::ZERO,
@@ -136,7 +139,8 @@ impl SpeedCheck {
     /// While one worker commits dependent transactions, the others may execute independent ones far ahead. Only a new
     /// record counts, so results that turn out wrong can mislead for one window of the scheduler at most.
     fn add_results_ahead(&mut self, results: u32) {
-        let ahead = (self.executing / COMMITS * results).saturating_sub(self.wasted * WASTE_WEIGHT);
+        let doubt = (self.wasted - *self.first_waste.get_or_insert(self.wasted)) * WASTE_WEIGHT;
+        let ahead = (self.executing / COMMITS * results).saturating_sub(doubt);
         self.executing += ahead.saturating_sub(self.most_ahead);
         self.most_ahead = self.most_ahead.max(ahead);
     }
@@ -208,6 +212,10 @@ mod tests {
             speed_check.gives_up()
         });
         assert_eq!(gives_up, [false, false, false, false, true]);
+        speed_check.add_waste(MILLISECOND);
+        speed_check.executing = MILLISECOND;
+        speed_check.add_results_ahead(120);
+        assert_eq!(speed_check.executing, MILLISECOND, "the waste casts doubt on the new ones");
     }
 
     #[test]
