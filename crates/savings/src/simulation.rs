@@ -191,7 +191,10 @@ impl<'a> Simulation<'a> {
             let Transaction { class, previous, .. } = *self.transactions.get(tx)?;
             self.next += 1;
             match previous.filter(|on| self.scores[class].waits() && *on >= self.next_commit) {
-                Some(on) => self.transactions[on].held_back = Some(tx),
+                Some(on) => {
+                    self.transactions[on].held_back = Some(tx);
+                    self.schedule.waits += usize::from(on + 1 < tx);
+                }
                 None => return Some(tx),
             }
         }
@@ -216,7 +219,6 @@ impl<'a> Simulation<'a> {
         let time = self.timeline.times[tx];
         if transaction.reads.iter().any(|read| transaction.records(read)) {
             self.schedule.recorded += 1;
-            self.schedule.recorded_time += time;
         }
         self.running.push(Reverse((self.now + time, tx, worker)));
     }

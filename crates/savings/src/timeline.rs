@@ -53,8 +53,8 @@ pub struct Schedule {
     pub makespan: Duration,
     /// The number of executions that record a slot for a repair.
     pub recorded: usize,
-    /// Their time, without the cost of the recording.
-    pub recorded_time: Duration,
+    /// The number of calls that wait for their class, although another transaction lies between.
+    pub waits: usize,
 }
 
 impl Schedule {

@@ -74,8 +74,8 @@ pub struct BlockForecast {
     pub wasted_ms: f64,
     /// Number of its executions that record a slot.
     pub recorded: usize,
-    /// Time of these executions.
-    pub recorded_ms: f64,
+    /// Number of its calls that wait for their class, although another transaction lies between.
+    pub waits: usize,
 }
 
 impl BlockForecast {
@@ -87,7 +87,7 @@ impl BlockForecast {
             simulated_ms: ms(schedule.makespan),
             wasted_ms: ms(schedule.wasted()),
             recorded: schedule.recorded,
-            recorded_ms: ms(schedule.recorded_time),
+            waits: schedule.waits,
         }
     }
 }

@@ -8,8 +8,10 @@ use crate::{Call, Timeline, simulate};
 
 /// By this factor, a schedule takes longer in the engine than in the simulation.
 const SLOWDOWN: f64 = 1.12;
-/// Recording a slot for a repair adds this share to an execution.
-const RECORDING: f64 = 0.15;
+/// What recording its slots for a repair adds to an execution. The workers share this cost.
+const PER_RECORDING: Duration = Duration::from_nanos(500);
+/// The delay if a call waits for its class, and other transactions lie between. Its commit then changes the worker.
+const PER_WAIT: Duration = Duration::from_micros(4);
 /// The cost of each transaction. Commits run in order, so it counts as serial work.
 const PER_TRANSACTION: Duration = Duration::from_nanos(430);
 /// The cost of waking the workers, and of collecting their results.
@@ -43,17 +45,18 @@ impl Forecast {
         let (sequential, in_order) = (timeline.total(), timeline.in_order(cores).makespan);
         let schedule = simulate(timeline, calls, cores);
         let simulated = schedule.makespan;
-        let work = (sequential + schedule.wasted()).max(Duration::from_nanos(1));
-        let slowdown = SLOWDOWN + RECORDING * schedule.recorded_time.div_duration_f64(work);
-        let overhead = PER_TRANSACTION.mul_f64(calls.len() as f64) + PER_BLOCK;
+        let overhead = PER_BLOCK
+            + PER_TRANSACTION.mul_f64(calls.len() as f64)
+            + PER_RECORDING.mul_f64(schedule.recorded as f64 / cores as f64)
+            + PER_WAIT.mul_f64(schedule.waits as f64);
         let error = TIMING_ERROR + (WEIGHTS_ERROR - TIMING_ERROR) * weighted;
         Self {
             sequential,
             // The engine runs a block on one thread if more would not pay.
-            expected: sequential.min(simulated.mul_f64(slowdown) + overhead),
+            expected: sequential.min(simulated.mul_f64(SLOWDOWN) + overhead),
             in_order,
             longest: sequential
-                .min((simulated.max(in_order).mul_f64(slowdown) + overhead).mul_f64(error)),
+                .min((simulated.max(in_order).mul_f64(SLOWDOWN) + overhead).mul_f64(error)),
             shortest: simulated
                 .min(in_order)
                 .div_f64(error)
