@@ -62,7 +62,39 @@ fn main() -> Result<(), Failure> {
             measure(cases.each_ref().map(|it| (it, false)), 101)?.map(|it| 1.0 / it.ratio);
         println!("{calls:5} {work:9} {many:12.2}x {one:10.2}x {:6.2}", one / many);
     }
+    long_repairs()
+}
+
+/// Measures blocks that make the engine record and repair as much as it will.
+fn long_repairs() -> Result<(), Failure> {
+    println!("\nLong repairs: the time on two threads, as a multiple of the sequential time");
+    println!("steps  calls for each slot  sequential  execute  build");
+    for steps in [100, 1_000, 8_000] {
+        for group in [4, 16, 1_000] {
+            let case = computing_with_slots(steps, group);
+            let [executed, built] = measure([(&case, false), (&case, true)], 5)?;
+            println!(
+                "{steps:5} {group:20} {:8.1} ms {:7.2}x {:5.2}x",
+                executed.sequential_ms, executed.ratio, built.ratio
+            );
+        }
+    }
     Ok(())
+}
+
+/// Calls that change their slot in this number of the cheapest `steps`. Each `group` of calls has one slot.
+fn computing_with_slots(steps: usize, group: u64) -> Case {
+    const CALLS: u64 = 1_000;
+    const GAS: u64 = 100_000;
+    let sender = |call: u64| Address::left_padding_from(&(call | 1 << 63).to_be_bytes());
+    let computed = Asm::new().arg(0).op(op::SLOAD).ops(&vec![op::NOT; steps]);
+    let code = computed.push(1).op(op::ADD).arg(0).op(op::SSTORE);
+    let call = |call| Tx::call(sender(call), account(0xcc)).args(&[call / group]).gas(GAS);
+    Case::new(Fork::Prague)
+        .gas_limit(CALLS * GAS)
+        .fund_all((0..CALLS).map(sender))
+        .contract(account(0xcc), code)
+        .txs((0..CALLS).map(call))
 }
 
 /// Measures payloads with and without their access lists. The engine chooses the number of workers.
