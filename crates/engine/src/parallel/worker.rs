@@ -35,8 +35,8 @@ use crate::{
 /// transaction to the commit, because the values that it reads keep changing.
 const MAX_ROUNDS: usize = if cfg!(feature = "model") { 2 } else { 3 };
 
-/// The maximum number of empty records that a worker keeps for later transactions.
-const MAX_SPARE: usize = 64;
+/// The maximum number of empty records that a worker keeps for later transactions. They suffice for a batch.
+const MAX_SPARE: usize = 256;
 
 /// How an execution ended.
 enum ExecutionEnd<H, E, X> {

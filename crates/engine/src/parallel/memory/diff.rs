@@ -1,12 +1,12 @@
 //! The changes of a block, collected from the final versions.
 //!
-//! Large blocks have many changes, so the workers share the work in two passes. The first pass finds the changes, and
+//! Large blocks have many changes, so the workers share the work in two passes. The first pass finds the written entries, and
 //! sorts them by the part of the result that they belong to. The second pass builds each part. The workers also
 //! share the slots of each large contract, by their highest bits.
 
 use std::{array, sync::OnceLock};
 
-use alloy_primitives::{Address, B256, U256, map::AddressIndexMap};
+use alloy_primitives::{B256, U256, map::AddressIndexMap};
 use warpline_primitives::{Account, AccountDiff, Slots, StateDiff};
 
 use super::{AccountEntry, AccountRef, Memory, SlotEntry};
@@ -21,20 +21,18 @@ const LARGE: usize = 2048;
 const RANGES: usize = 16;
 /// A worker fetches an entry this many places before it needs it.
 const AHEAD: usize = 4;
-/// The accounts whose [`End`] a worker remembers while it examines slots. The number is odd, so that all bits of a handle count.
-const RECENT: usize = 17;
 
-/// The changes that a worker has found in one part of the result.
+/// A written slot: its account, and the handle of its entry.
+type WrittenSlot = (AccountRef, u32);
+
+/// What a worker has found for one part of the result.
 #[derive(Default)]
 struct Found {
-    accounts: Vec<(Address, End)>,
-    /// With the new value.
-    slots: Vec<(AccountRef, (U256, U256))>,
+    changed_accounts: Vec<AccountRef>,
+    slots: Vec<WrittenSlot>,
 }
 
 type FoundInParts = [Found; StateDiff::SHARDS];
-/// The changed slots of one account, by their highest bits.
-type Ranges = [Vec<(U256, U256)>; RANGES];
 
 /// The changes of the accounts in a shard of the result.
 #[derive(Default)]
@@ -42,7 +40,7 @@ struct Part {
     accounts: AddressIndexMap<AccountDiff>,
     new_codes: Vec<B256>,
     /// The slots of each large account, which `accounts` lacks.
-    large: Vec<(AccountRef, Ranges)>,
+    large: Vec<Vec<WrittenSlot>>,
 }
 
 impl Memory {
@@ -70,8 +68,8 @@ impl Memory {
         let mut diff = StateDiff::from_shards(parts.map(|part| {
             let mut part = part.into_inner().unwrap_or_default();
             new_codes.append(&mut part.new_codes);
-            for (account, ranges) in std::mem::take(&mut part.large) {
-                self.set_storage(&mut part, account, sorted(&ranges, pool, width));
+            for slots in std::mem::take(&mut part.large) {
+                self.set_storage(&mut part, slots[0].0, self.large_storage(&slots, pool, width));
             }
             part.accounts
         }));
@@ -88,81 +86,90 @@ impl Memory {
         for handle in handles {
             later.next().inspect(|later| prefetch::to_write(self.accounts.get(*later)));
             let node = self.accounts.get(handle);
-            let end = End::of(&node.lock());
-            if end.before != end.after || end.is_wiped() {
-                found[StateDiff::shard_of(&node.key)].accounts.push((node.key, end));
+            if End::of(&node.lock()).is_changed() {
+                found[StateDiff::shard_of(&node.key)].changed_accounts.push(AccountRef(handle));
             }
         }
     }
 
     fn find_slots(&self, handles: impl Iterator<Item = u32> + Clone, found: &mut FoundInParts) {
-        // All workers would otherwise lock a popular contract for each of its slots.
-        let mut recent: [Option<(AccountRef, usize, End)>; RECENT] = [None; RECENT];
         let mut later = handles.clone().skip(AHEAD);
         for handle in handles {
             later.next().inspect(|later| prefetch::to_write(self.slots.get(*later)));
             let node = self.slots.get(handle);
-            let entry = node.lock();
-            if !entry.cell.is_written() {
-                continue;
+            if node.lock().cell.is_written() {
+                let (account, _) = node.key;
+                let part = StateDiff::shard_of(&self.accounts.get(account.0).key);
+                found[part].slots.push((account, handle));
             }
-            let (account, slot) = node.key;
-            let place = &mut recent[account.0 as usize % RECENT];
-            place.take_if(|(known, ..)| *known != account);
-            let (_, part, end) = place.get_or_insert_with(|| {
-                let node = self.accounts.get(account.0);
-                (account, StateDiff::shard_of(&node.key), End::of(&node.lock()))
-            });
-            found[*part].slots.extend(end.new_value(&entry).map(|value| (account, (slot, value))));
         }
     }
 
     fn part<'f>(&self, found: impl Iterator<Item = &'f Found> + Clone) -> Part {
         let mut part = Part::default();
-        part.accounts.reserve(found.clone().map(|found| found.accounts.len()).sum());
-        for (address, end) in found.clone().flat_map(|found| &found.accounts) {
+        part.accounts.reserve(found.clone().map(|found| found.changed_accounts.len()).sum());
+        let accounts = found.clone().flat_map(|found| &found.changed_accounts);
+        let mut later = accounts.clone().skip(AHEAD);
+        for account in accounts {
+            later.next().inspect(|later| prefetch::to_write(self.accounts.get(later.0)));
+            let node = self.accounts.get(account.0);
+            let end = End::of(&node.lock());
             part.new_codes.extend(end.new_code());
-            part.accounts.insert(*address, end.diff());
+            part.accounts.insert(node.key, end.diff());
         }
-        let mut slots: Vec<_> = found.flat_map(|found| &found.slots).collect();
+        let mut slots: Vec<_> = found.flat_map(|found| &found.slots).copied().collect();
         slots.sort_unstable_by_key(|(account, _)| *account);
         for slots in slots.chunk_by(|(one, _), (next, _)| one == next) {
-            let (account, _) = slots[0];
-            let changes = slots.iter().map(|(_, change)| *change);
             if slots.len() < LARGE {
-                self.set_storage(&mut part, *account, changes.collect());
+                self.set_storage(&mut part, slots[0].0, self.changed(slots).collect());
             } else {
-                let mut ranges = Ranges::default();
-                for change in changes {
-                    ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
-                }
-                part.large.push((*account, ranges));
+                part.large.push(slots.to_vec());
             }
         }
         part
     }
 
+    /// The changed ones among the `slots` of one account, with their new values.
+    fn changed(&self, slots: &[WrittenSlot]) -> impl Iterator<Item = (U256, U256)> {
+        let (account, _) = slots[0];
+        let end = End::of(&self.accounts.get(account.0).lock());
+        slots.iter().enumerate().filter_map(move |(at, (_, handle))| {
+            slots.get(at + AHEAD).inspect(|(_, later)| prefetch::to_write(self.slots.get(*later)));
+            let node = self.slots.get(*handle);
+            let (_, slot) = node.key;
+            Some((slot, end.new_value(&node.lock())?))
+        })
+    }
+
+    fn large_storage(&self, slots: &[WrittenSlot], pool: &Pool, width: usize) -> Slots {
+        let pieces: Vec<_> = slots.chunks(LARGE / 8).collect();
+        let found = pool.fold(width, pieces.len(), <[Vec<_>; RANGES]>::default, |ranges, at| {
+            for change in self.changed(pieces[at]) {
+                ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
+            }
+        });
+        let sorted: [OnceLock<Slots>; RANGES] = array::from_fn(|_| OnceLock::new());
+        pool.for_each(width, RANGES, |at| {
+            // Each range is set once.
+            let _ = sorted[at].set(found.iter().flat_map(|ranges| &ranges[at]).copied().collect());
+        });
+        drop(found);
+        let mut all = Vec::with_capacity(slots.len());
+        sorted.into_iter().filter_map(OnceLock::into_inner).for_each(|range| all.extend(&range));
+        all.into_iter().collect()
+    }
+
     fn set_storage(&self, part: &mut Part, account: AccountRef, storage: Slots) {
-        let node = self.accounts.get(account.0);
-        part.accounts.entry(node.key).or_insert_with(|| End::of(&node.lock()).diff()).storage =
-            storage;
+        if !storage.is_empty() {
+            let node = self.accounts.get(account.0);
+            let diff =
+                part.accounts.entry(node.key).or_insert_with(|| End::of(&node.lock()).diff());
+            diff.storage = storage;
+        }
     }
 }
 
-/// The slots of ascending `ranges`, which workers sort separately.
-fn sorted(ranges: &Ranges, pool: &Pool, width: usize) -> Slots {
-    let sorted: [OnceLock<Slots>; RANGES] = array::from_fn(|_| OnceLock::new());
-    pool.for_each(width, RANGES, |at| {
-        // Each range is set once.
-        let _ = sorted[at].set(ranges[at].iter().copied().collect());
-    });
-    let mut all = Vec::with_capacity(ranges.iter().map(Vec::len).sum());
-    sorted.iter().filter_map(OnceLock::get).for_each(|range| all.extend(range));
-    all.into_iter().collect()
-}
-
 /// An account before and after the block.
-#[derive(Clone, Copy)]
 struct End {
     before: Option<Account>,
     after: Option<Account>,
@@ -192,6 +199,10 @@ impl End {
         let after = if cleared { U256::ZERO } else { value };
         let before = if self.is_wiped() { U256::ZERO } else { entry.cell.base() };
         (after != before).then_some(after)
+    }
+
+    fn is_changed(&self) -> bool {
+        self.before != self.after || self.is_wiped()
     }
 
     /// Whether the account existed in the parent state, and its storage was cleared.
