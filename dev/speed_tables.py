@@ -170,7 +170,7 @@ def cargo_bench(name: str) -> str:
 
 
 def hostile(_: Namespace) -> Iterator[str]:
-    wasteful, payloads, independent = ([line.split() for line in part.splitlines()[2:]] for part in cargo_bench("speculation").split("\n\n"))
+    wasteful, payloads, independent, repairs = ([line.split() for line in part.splitlines()[2:]] for part in cargo_bench("speculation").split("\n\n"))
     sizes = [list(rows) for _, rows in groupby(wasteful[:-1], key=lambda row: row[0])]
     yield table(["Hostile calls", "Most Mgas", "Least sequential ms", "Time to execute", "Time to build"], (
         [rows[0][0], max((it[1] for it in rows), key=int), min((it[4] for it in rows), key=float),
@@ -180,6 +180,10 @@ def hostile(_: Namespace) -> Iterator[str]:
         [rows[0][0], min((it[2] for it in rows), key=float),
          *("{0:.1f}x to {4:.1f}x".format(*sorted(float(it[column].rstrip("x")) for it in rows)) for column in (4, 5))] for rows in claims))
     yield table(["Independent calls", "Gas that each computes", "Speed-up, many senders", "Speed-up, one sender"], (it[:4] for it in independent))
+    lengths = [list(rows) for _, rows in groupby(repairs, key=lambda row: row[0])]
+    yield table(["Steps on a hot slot", "Least sequential ms", "Time to execute", "Time to build"], (
+        [rows[0][0], min((row[2] for row in rows), key=float),
+         *(f"{max(float(row[column].rstrip('x')) for row in rows):.1f}x" for column in (4, 5))] for rows in lengths))
 
 
 def gas(_: Namespace) -> Iterator[str]:
