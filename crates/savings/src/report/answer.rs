@@ -63,8 +63,8 @@ pub struct Answer {
     pub after: Pace,
     #[serde(flatten)]
     pub speedups: Speedups,
-    /// The computed speed-up of an engine without repairs. `None` if the blocks do not show repairs, so that all figures
-    /// lack them.
+    /// The computed speed-up of an engine without repairs that knows each conflict in advance. `None` if the blocks do not
+    /// show repairs, so that all figures lack them.
     pub speedup_without_repairs: Option<f64>,
     /// The speed-up without any conflict.
     pub limit: f64,
@@ -212,7 +212,7 @@ impl Answering {
         self.forecast.add(&own);
         if dependencies.has_repairs() {
             *self.without_repairs.get_or_insert_default() +=
-                forecast(&dependencies.without_repairs(), self.cores).expected;
+                forecast(&dependencies.without_repairs(), self.cores).foreseeing;
         }
         self.on_threads +=
             self.threads.map_or(Duration::ZERO, |it| forecast(dependencies, it).expected);

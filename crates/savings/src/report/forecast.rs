@@ -28,6 +28,8 @@ pub(crate) struct Forecast {
     pub(crate) expected: Duration,
     /// The in-order schedule, without overhead.
     pub(crate) in_order: Duration,
+    /// If the engine knows each conflict in advance, so that its policy does not matter.
+    pub(crate) foreseeing: Duration,
     /// If no transaction gains from reading a value late.
     pub(crate) longest: Duration,
     /// If the engine has no overhead.
@@ -45,8 +47,8 @@ impl Forecast {
         let (sequential, in_order) = (timeline.total(), timeline.in_order(cores).makespan);
         let schedule = simulate(timeline, calls, cores);
         let simulated = schedule.makespan;
-        let overhead = PER_BLOCK
-            + PER_TRANSACTION.mul_f64(calls.len() as f64)
+        let of_any_policy = PER_BLOCK + PER_TRANSACTION.mul_f64(calls.len() as f64);
+        let overhead = of_any_policy
             + PER_RECORDING.mul_f64(schedule.recorded as f64 / cores as f64)
             + PER_WAIT.mul_f64(schedule.waits as f64);
         let error = TIMING_ERROR + (WEIGHTS_ERROR - TIMING_ERROR) * weighted;
@@ -55,6 +57,7 @@ impl Forecast {
             // The engine runs a block on one thread if more would not pay.
             expected: sequential.min(simulated.mul_f64(SLOWDOWN) + overhead),
             in_order,
+            foreseeing: sequential.min(in_order.mul_f64(SLOWDOWN) + of_any_policy),
             longest: sequential
                 .min((simulated.max(in_order).mul_f64(SLOWDOWN) + overhead).mul_f64(error)),
             shortest: simulated
@@ -68,6 +71,7 @@ impl Forecast {
         self.sequential += other.sequential;
         self.expected += other.expected;
         self.in_order += other.in_order;
+        self.foreseeing += other.foreseeing;
         self.longest += other.longest;
         self.shortest += other.shortest;
     }

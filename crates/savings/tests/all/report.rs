@@ -162,10 +162,7 @@ fn a_report_has_the_figures_with_and_without_repairs() {
     assert!(totals.bound > 50.0 && (totals.bound_without_repairs - 1.0).abs() < 1e-9);
     let forecast = blocks[0].measured[0].forecast;
     assert!((1.4..1.9).contains(&forecast.speedup) && forecast.recorded >= 90, "{forecast:?}");
-    assert!(
-        page(&records, &settings())
-            .contains("which other engines lack, the speed-up would be 1.0×")
-    );
+    assert!(page(&records, &settings()).contains("knew each conflict in advance would reach 1.0×"));
 }
 
 #[test]
@@ -239,4 +236,14 @@ fn empty_blocks_and_zero_times_give_valid_reports() {
         check_page(&page(records, &free));
         assert!(!serde_json::to_string(&report).unwrap().contains("null"));
     }
+}
+
+/// Warpline's own scheduler would let all these calls wait for each other.
+#[test]
+fn another_engine_can_pay_five_merchants_in_parallel() {
+    let records = [record("payments-merchants".parse().unwrap(), 200)];
+    let page = page(&records, &settings());
+    let (_, figure) = page.split_once("in advance would reach ").unwrap();
+    let speedup: f64 = figure.split_once('×').unwrap().0.parse().unwrap();
+    assert!((2.0..5.0).contains(&speedup), "{speedup}");
 }

@@ -30,6 +30,10 @@ pub(super) fn run(
 ) -> anyhow::Result<()> {
     std::fs::create_dir_all(folder)
         .with_context(|| format!("cannot create {}", folder.display()))?;
+    let path_of = |workload| folder.join(format!("{workload}.json"));
+    if let Some(taken) = generator.workloads.iter().map(path_of).find(|path| path.exists()) {
+        anyhow::bail!("{} exists: remove it, or name another folder", taken.display());
+    }
     let cancun = ChainSpec::at_fork(EthereumHardfork::Cancun, ChainSpec::mainnet().chain_id());
     for workload in &generator.workloads {
         let GeneratedBlock { mut block, state, .. } = generator.block_on(cancun.clone(), *workload);
@@ -39,7 +43,7 @@ pub(super) fn run(
         let output = engine.execute_reference(&block, &state)?;
         // A snapshot has no trie, so no reader can check a state root.
         let block = seal(block, &output, B256::ZERO);
-        let path = folder.join(format!("{workload}.json"));
+        let path = path_of(workload);
         write_new(&path, &snapshot(&block, &state)?.to_string(), false)?;
         printer.line(format_args!("wrote {}", path.display()))?;
     }

@@ -36,7 +36,7 @@ impl Answer {
     pub fn repairs_sentence(&self) -> Option<String> {
         self.speedup_without_repairs.map(|speedup| {
             format!(
-                "Without Warpline's repairs of transactions, which other engines lack, the speed-up would be {speedup:.1}× (computed)."
+                "Other engines lack Warpline's repairs of transactions. One that knew each conflict in advance would reach {speedup:.1}× (computed)."
             )
         })
     }
