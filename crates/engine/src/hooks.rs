@@ -179,6 +179,12 @@ mod off {
             false
         }
 
+        /// Whether the block learns from each execution before it, even from one with its own number.
+        #[inline]
+        pub(crate) const fn learns_from_all(&self) -> bool {
+            false
+        }
+
         /// Whether to break the validation of `tx`.
         #[inline]
         pub(crate) const fn skips_validation(&self, _tx: u32) -> bool {

@@ -46,6 +46,7 @@ pub struct Perturbation {
     seed: Option<u64>,
     panic_at: Option<u64>,
     sabotage: Option<Sabotage>,
+    learns: bool,
 }
 
 /// A deliberate bug.
@@ -61,13 +62,19 @@ pub enum Sabotage {
 impl Perturbation {
     /// Delays, spurious choices and small bounds that depend on `seed`.
     pub const fn seeded(seed: u64) -> Self {
-        Self { seed: Some(seed), panic_at: None, sabotage: None }
+        Self { seed: Some(seed), panic_at: None, sabotage: None, learns: false }
     }
 
     /// Adds a panic at the decision point `point` of each block, counted from 0. A block with fewer
     /// points executes without a panic.
     pub const fn panicking_at(self, point: u64) -> Self {
         Self { panic_at: Some(point), ..self }
+    }
+
+    /// Lets each block learn from the executions before it, even if they have its number. The seed then no longer
+    /// determines the schedule of a single worker.
+    pub const fn learning(self) -> Self {
+        Self { learns: true, ..self }
     }
 
     /// Adds a bug.
@@ -129,7 +136,7 @@ impl Hooks {
     }
 
     pub(crate) const fn none() -> Self {
-        Self::new(Perturbation { seed: None, panic_at: None, sabotage: None })
+        Self::new(Perturbation { seed: None, panic_at: None, sabotage: None, learns: false })
     }
 
     pub(crate) fn of_run(&self) -> Self {
@@ -196,6 +203,10 @@ impl Hooks {
 
     pub(crate) const fn is_seeded(&self) -> bool {
         self.perturbation.seed.is_some()
+    }
+
+    pub(crate) const fn learns_from_all(&self) -> bool {
+        self.perturbation.learns
     }
 
     pub(crate) fn skips_validation(&self, tx: u32) -> bool {

@@ -21,7 +21,7 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
 
     /// The engine with the perturbed schedule of `seed`, and an intact validation.
     pub(crate) fn disturbed(&self, engine: &Engine<V>, seed: u64) -> Engine<V> {
-        engine.perturbed(Perturbation::seeded(seed))
+        engine.perturbed(Perturbation::seeded(seed).learning())
     }
 
     fn tampering(&self, perturbation: Perturbation) -> Perturbation {
@@ -43,7 +43,7 @@ impl<V: BlockVm<Transaction: Clone>> Check<'_, V> {
         for round in 0..self.effort.perturbed {
             let seed = block_seed(self.seed ^ width as u64, round);
             let context = format!("parallel on {width}, perturbed with seed {seed:#x}");
-            let engine = engine.perturbed(self.tampering(Perturbation::seeded(seed)));
+            let engine = engine.perturbed(self.tampering(Perturbation::seeded(seed).learning()));
             // Observers make commits slower. So test both ways.
             let strategy = Strategy::Parallel(width);
             if round % 2 == 0 {

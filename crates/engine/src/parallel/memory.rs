@@ -209,8 +209,8 @@ impl Memory {
     pub(crate) fn begin(&mut self, block: u64, gas: u64, repairs: bool, hooks: Hooks) {
         self.accounts.prepare(gas);
         self.slots.prepare(gas);
-        // A seeded schedule learns from each execution before it, however unrelated the blocks are.
-        let block = if hooks.is_seeded() { self.experience.block.wrapping_add(1) } else { block };
+        let block =
+            if hooks.learns_from_all() { self.experience.block.wrapping_add(1) } else { block };
         self.experience.block = block;
         self.classes.get_mut().block = block;
         self.repairs = repairs;
