@@ -31,8 +31,8 @@ use revm::{
     primitives::hardfork::SpecId,
 };
 use warpline_engine::{
-    BlockVm, Cancellation, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError, ReadFailed,
-    SourceError, erased, ethereum::env_of_header,
+    BlockVm, Cancellation, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError, Inspection,
+    ReadFailed, SourceError, erased, ethereum::env_of_header,
 };
 use warpline_primitives::StateSource;
 
@@ -116,7 +116,7 @@ impl CallStyle {
         on_source(source, |source| {
             let (mut caller, tx) =
                 Caller::begin(engine, header, source, options, (request, self), NoOpInspector {})?;
-            Ok(caller.execute(tx)?.result.into())
+            Ok(caller.execute(tx, Inspection::Off)?.result.into())
         })
     }
 }
@@ -210,24 +210,13 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         Ok((Self { evm, block, spec, max_initcode }, tx))
     }
 
-    /// Executes `tx` without the inspector.
-    pub(crate) fn execute(&mut self, tx: TxEnv) -> Result<ResultAndState, CallError<SourceError>> {
-        let done = self.evm.transact(tx.clone());
-        self.judge(tx, done)
-    }
-
-    /// Executes `tx` with the inspector.
-    pub(crate) fn inspect(&mut self, tx: TxEnv) -> Result<ResultAndState, CallError<SourceError>> {
-        let done = self.evm.inspect(tx.clone());
-        self.judge(tx, done)
-    }
-
-    fn judge(
+    /// Executes `tx`, and commits nothing.
+    pub(crate) fn execute(
         &mut self,
         tx: TxEnv,
-        done: Result<ResultAndState, EVMError<ReadFailed>>,
+        inspection: Inspection,
     ) -> Result<ResultAndState, CallError<SourceError>> {
-        let error = match done {
+        let error = match self.evm.call(tx.clone(), inspection) {
             Ok(done) => return Ok(done),
             Err(error) => error,
         };

@@ -1,9 +1,5 @@
-//! The virtual machine of calls: that of the engine, with precompiles that can move and with a
+//! The virtual machine of calls: that of the engine, with precompiles that can move. Its checkpoints watch the
 //! deadline.
-//!
-//! A call can run for much longer than its caller waits, long before it is out of gas. Code cannot
-//! run for long without a jump destination, because code has an end. So the instruction `JUMPDEST`
-//! looks at the clock.
 
 use alloy_evm::{Database, EvmEnv, EvmFactory, eth::EthEvmContext, precompiles::PrecompilesMap};
 use alloy_primitives::{
@@ -11,35 +7,24 @@ use alloy_primitives::{
     map::{AddressMap, AddressSet},
 };
 use revm::{
-    ExecuteEvm, Inspector,
-    bytecode::opcode::JUMPDEST,
+    Inspector,
     context::{
-        ContextTr, Evm as RevmEvm, TxEnv,
+        TxEnv,
         result::{EVMError, ResultAndState},
     },
-    context_interface::context::ContextError,
-    handler::{EthFrame, EthPrecompiles, PrecompileProvider, instructions::EthInstructions},
-    interpreter::{
-        CallInputs, Instruction, InstructionContext, InstructionExecResult, InstructionResult,
-        InterpreterResult, interpreter::EthInterpreter,
-    },
+    handler::{EthPrecompiles, PrecompileProvider},
+    interpreter::{CallInputs, InterpreterResult},
     primitives::hardfork::SpecId,
 };
-use warpline_engine::{Charges, DeferringEvmFactory, ReadFailed, inspect_plainly};
+use warpline_engine::{
+    Charges, DeferringEvmFactory, Inspection, PlainEvm, ReadFailed, transact_call,
+};
 
 use crate::CallDb;
 
-type Inner<'d, I> = RevmEvm<
-    EthEvmContext<CallDb<'d>>,
-    I,
-    EthInstructions<EthInterpreter, EthEvmContext<CallDb<'d>>>,
-    MovablePrecompiles,
-    EthFrame,
->;
-
 /// The virtual machine of calls.
 pub(crate) struct CallEvm<'d, I> {
-    inner: Inner<'d, I>,
+    inner: PlainEvm<CallDb<'d>, I, MovablePrecompiles>,
 }
 
 impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
@@ -52,30 +37,27 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
         precompiles: MovablePrecompiles,
     ) -> Self {
         let evm = factory.create_evm_with_inspector(db, env, inspector);
-        let mut inner = evm.into_inner().with_precompiles(precompiles);
-        inner.instruction.insert_instruction(JUMPDEST, Instruction::new(jump_destination), 1);
-        Self { inner }
+        Self { inner: evm.into_inner().with_precompiles(precompiles) }
     }
 
-    /// Executes `tx` without the inspector, and commits nothing.
-    pub(crate) fn transact(&mut self, tx: TxEnv) -> Result<ResultAndState, EVMError<ReadFailed>> {
+    /// Executes a call, and commits nothing.
+    pub(crate) fn call(
+        &mut self,
+        tx: TxEnv,
+        inspection: Inspection,
+    ) -> Result<ResultAndState, EVMError<ReadFailed>> {
         let tx = self.with_creation_nonce(tx)?;
-        self.inner.transact(tx)
+        self.transact(tx, (), inspection)
     }
 
-    /// Executes `tx` with the inspector, and commits nothing.
-    pub(crate) fn inspect(&mut self, tx: TxEnv) -> Result<ResultAndState, EVMError<ReadFailed>> {
-        let tx = self.with_creation_nonce(tx)?;
-        self.inspect_charged(tx, ())
-    }
-
-    /// Executes a transaction of a block with the inspector, and commits nothing.
-    pub(crate) fn inspect_charged(
+    /// Executes a transaction of a block, and commits nothing.
+    pub(crate) fn transact(
         &mut self,
         tx: TxEnv,
         charges: impl Charges,
+        inspection: Inspection,
     ) -> Result<ResultAndState, EVMError<ReadFailed>> {
-        inspect_plainly(&mut self.inner, tx, charges)
+        transact_call(&mut self.inner, tx, charges, inspection, CallDb::check_time)
     }
 
     /// Gives a creation with an unchecked nonce that of its sender. revm derives from it the address whose account the
@@ -186,16 +168,4 @@ impl<DB: Database> PrecompileProvider<EthEvmContext<DB>> for MovablePrecompiles 
     fn contains(&self, address: &Address) -> bool {
         self.at(address).is_some()
     }
-}
-
-/// The instruction `JUMPDEST`. It does nothing, except that it ends the call after the deadline,
-/// like a failed read.
-fn jump_destination(
-    context: InstructionContext<'_, EthEvmContext<CallDb<'_>>, EthInterpreter>,
-) -> InstructionExecResult {
-    if context.host.db_mut().may_go_on() {
-        return Ok(());
-    }
-    *context.host.error() = Err(ContextError::Db(ReadFailed));
-    Err(InstructionResult::FatalExternalError)
 }

@@ -32,7 +32,7 @@ use revm::{
 };
 use warpline_engine::{
     BlockVm, Cancellation, ChargedVm, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError,
-    InvalidBlock, SourceError, erased, refusal,
+    Inspection, InvalidBlock, SourceError, erased, refusal,
 };
 use warpline_primitives::{RecoveredBlock, StateSource};
 
@@ -108,7 +108,15 @@ where
     I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
     T: Send,
 {
-    inspect_all(engine, block, source, options, |index, _| make(index), done)
+    inspect_all(
+        engine,
+        block,
+        source,
+        options,
+        Inspection::Instructions,
+        |index, _| make(index),
+        done,
+    )
 }
 
 /// As [`inspect_block`]. `make` also gets the number of the block's earlier logs, or 0 if that is unknown.
@@ -117,6 +125,7 @@ fn inspect_all<V, S, I, T>(
     block: &RecoveredBlock<V::Transaction>,
     source: &S,
     options: InspectOptions<'_>,
+    inspection: Inspection,
     make: impl Fn(usize, usize) -> I + Sync,
     done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
 ) -> Result<Vec<T>, ExecutionError<S::Error>>
@@ -145,7 +154,7 @@ where
             let before: &DynSource<'_> = &before;
             let db = CallDb::new(engine, &before, rules, options.early_end());
             let inspector = make(index, earlier_logs.get(index).copied().unwrap_or(0));
-            match inspect(engine.vm(), db, env, (block, index), inspector, &done) {
+            match inspect(engine.vm(), db, env, (block, index), inspector, inspection, &done) {
                 Ok(result) => *results[index].lock() = Some(result),
                 Err(error) => {
                     failure.lock().get_or_insert(error);
@@ -200,6 +209,7 @@ fn inspect<'d, V: ChargedVm, I, T>(
     env: &EvmEnv,
     (block, index): (&RecoveredBlock<V::Transaction>, usize),
     inspector: I,
+    inspection: Inspection,
     done: impl FnOnce(Inspected<'_, '_, I>) -> T,
 ) -> Result<T, ExecutionError<SourceError>>
 where
@@ -209,7 +219,7 @@ where
     let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec, &env.block_env);
     let mut evm = CallEvm::new(factory, db, env.clone(), inspector, precompiles);
     let (tx, charges) = vm.charged_at(env, block, index);
-    let result = evm.inspect_charged(tx.clone(), charges);
+    let result = evm.transact(tx.clone(), charges, inspection);
     let (mut db, inspector) = evm.into_parts();
     let result = match result {
         Ok(result) => result,

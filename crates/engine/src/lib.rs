@@ -165,7 +165,7 @@ pub use vm::{
     BalanceUses, BlockDb, BlockRules, BlockVm, ChargedVm, Charges, DeferringEvm,
     DeferringEvmFactory, DynSource, EnvOf, ErrorOf, Ethereum, EvmOf, ExecutorSpec, HaltOf, Noted,
     PlainEvm, PrecompilesOf, Receipts, RevmSource, SourceError, Supervisor, SystemContractMissing,
-    Transacted, analysed, bloom_of, erased, ethereum, inspect_plainly, refusal, transact_plainly,
+    Transacted, analysed, bloom_of, erased, ethereum, refusal, transact_plainly,
 };
 #[doc(hidden)]
-pub use vm::{account_and_code, relist_withdrawals, system_call};
+pub use vm::{Inspection, account_and_code, relist_withdrawals, system_call, transact_call};

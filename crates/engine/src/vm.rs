@@ -6,6 +6,7 @@
 mod account_id;
 mod arithmetic;
 mod balance;
+mod calls;
 mod changes;
 mod charges;
 mod code;
@@ -37,6 +38,7 @@ use warpline_primitives::{Account, RecoveredBlock};
 
 pub(crate) use account_id::{Mark, account_id, handle_of, has, mark};
 pub use balance::BalanceUses;
+pub use calls::{Inspection, transact_call};
 pub(crate) use changes::{Commit, account_of, changed_slots, classify, diff_of, info_of, new_code};
 pub use charges::{ChargedVm, Charges};
 pub use code::analysed;
@@ -46,7 +48,7 @@ pub use ethereum::{Ethereum, ExecutorSpec, SystemContractMissing};
 pub use evm::DeferringEvm;
 pub use factory::{DeferringEvmFactory, PrecompilesOf};
 pub use hashes::bloom_of;
-pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
+pub use plain::{PlainEvm, transact_plainly};
 pub use reference::Receipts;
 pub(crate) use repair::{Broken, InputSet, Program, Recorder, Registers, Repaired};
 pub use source::{DynSource, RevmSource, SourceError, account_and_code, erased};

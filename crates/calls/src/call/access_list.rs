@@ -7,7 +7,7 @@ use alloy_consensus::Header;
 use alloy_eips::eip2930::AccessList;
 use alloy_rpc_types_eth::TransactionRequest;
 use revm_inspectors::access_list::AccessListInspector;
-use warpline_engine::Engine;
+use warpline_engine::{Engine, Inspection};
 use warpline_primitives::StateSource;
 
 use super::{CallError, CallOptions, CallStyle, Called, Caller, on_source};
@@ -56,7 +56,7 @@ impl CallStyle {
             let (mut caller, mut tx) =
                 Caller::begin(engine, header, source, options, (&request, self), inspector)?;
             loop {
-                let called = Called::from(caller.inspect(tx.clone())?.result);
+                let called = Called::from(caller.execute(tx.clone(), Inspection::Effects)?.result);
                 let inspector = caller.parts().1;
                 let access_list = inspector.access_list();
                 // The loop ends: each round starts with the previous list, so the list only grows, and

@@ -19,9 +19,6 @@ use warpline_primitives::Account;
 /// The overlay of a call.
 pub(crate) type CallOverlay<'d> = Overlay<'d, &'d DynSource<'d>>;
 
-/// How many jump destinations a call passes between two looks at the clock.
-const PATIENCE: u32 = 128;
-
 /// The database of calls and inspected transactions.
 ///
 /// Inspectors need its name for the type of their context: `EthEvmContext<CallDb<'_>>`.
@@ -32,7 +29,6 @@ pub struct CallDb<'d> {
     /// Builds the access list of a simulated block from the commits.
     list: BalState,
     early_end: EarlyEnd<'d>,
-    jumps: u32,
     ended: Option<BuildEnd>,
 }
 
@@ -53,14 +49,7 @@ impl<'d> CallDb<'d> {
         early_end: EarlyEnd<'d>,
     ) -> Self {
         let overlay = engine.overlay(source, rules);
-        Self {
-            overlay,
-            hashes: BTreeMap::new(),
-            list: BalState::new(),
-            early_end,
-            jumps: 0,
-            ended: None,
-        }
+        Self { overlay, hashes: BTreeMap::new(), list: BalState::new(), early_end, ended: None }
     }
 
     pub(crate) const fn overlay(&mut self) -> &mut CallOverlay<'d> {
@@ -93,19 +82,10 @@ impl<'d> CallDb<'d> {
         ended.or_else(|| self.overlay.take_failure().map(Unfinished::Source))
     }
 
-    /// Whether the execution may go on. Looks at the clock at every 128th call.
-    pub(crate) fn may_go_on(&mut self) -> bool {
-        self.jumps = self.jumps.wrapping_add(1);
-        !self.jumps.is_multiple_of(PATIENCE) || self.has_time()
-    }
-
-    fn has_time(&mut self) -> bool {
+    /// Fails after the deadline or a cancellation.
+    pub(crate) fn check_time(&mut self) -> Result<(), ReadFailed> {
         self.ended = self.ended.or_else(|| self.early_end.reason());
-        self.ended.is_none()
-    }
-
-    fn check_time(&mut self) -> Result<(), ReadFailed> {
-        if self.has_time() { Ok(()) } else { Err(ReadFailed) }
+        if self.ended.is_none() { Ok(()) } else { Err(ReadFailed) }
     }
 }
 

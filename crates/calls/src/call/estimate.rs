@@ -18,7 +18,7 @@ use revm::{
     inspector::NoOpInspector,
     primitives::hardfork::SpecId,
 };
-use warpline_engine::{Engine, ExecutionError, SourceError};
+use warpline_engine::{Engine, ExecutionError, Inspection, SourceError};
 use warpline_primitives::StateSource;
 
 use super::{
@@ -235,7 +235,7 @@ impl Search<'_> {
     ) -> Result<Option<ExecutionResult>, CallError<SourceError>> {
         use CallRule::{FloorDataGas, IntrinsicGas};
         let tx = TxEnv { gas_limit, ..self.tx.clone() };
-        match self.caller.execute(tx) {
+        match self.caller.execute(tx, Inspection::Off) {
             Ok(done) => Ok(Some(done.result)),
             Err(CallError::Refused(CallRefusal::Rule {
                 rule: IntrinsicGas { .. } | FloorDataGas { .. },

@@ -8,7 +8,7 @@ use alloy_rpc_types_eth::{
 };
 use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
 use revm::{Database as _, DatabaseCommit as _};
-use warpline_engine::Engine;
+use warpline_engine::{Engine, Inspection};
 use warpline_primitives::StateSource;
 
 use super::{
@@ -76,14 +76,12 @@ pub fn execute<S: StateSource>(
             let state = if done.is_empty() { options.state } else { Some(&moves) };
             let options = CallOptions { state, block: Some(block), ..options };
             let tracer = tracer(&tracing.clone().unwrap_or_default(), options.memory, 0);
+            let inspection =
+                if tracing.is_some() { tracer.tracers.inspection() } else { Inspection::Off };
             let (mut caller, tx) =
                 Caller::in_style(engine, header, db, options, (request, style), tracer)?;
             let (sender, beneficiary) = (tx.caller, caller.block().beneficiary);
-            let result = if tracing.is_some() {
-                caller.inspect(tx.clone())
-            } else {
-                caller.execute(tx.clone())
-            }?;
+            let result = caller.execute(tx.clone(), inspection)?;
             let trace = tracing
                 .as_ref()
                 .map(|_| trace_of(engine, &mut caller, (request, tx), &result))

@@ -71,13 +71,13 @@ pub fn trace_block_with<V: ChargedVm, S: StateSource, T: Send>(
     options: InspectOptions<'_>,
     each: impl Fn(usize, HeldTrace) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
-    Tracers::new(tracing)?;
+    let inspection = Tracers::new(tracing)?.inspection();
     let make = |_, earlier_logs| tracer(tracing, options.memory, earlier_logs);
     let done = |inspected: Inspected<'_, '_, _>| {
         let index = inspected.index;
         Ok(each(index, finish((block, &precompiles_of(engine, block)), inspected)?))
     };
-    let traced = inspect_all(engine, block, source, options, make, done)?;
+    let traced = inspect_all(engine, block, source, options, inspection, make, done)?;
     traced.into_iter().enumerate().map(|(index, said)| known(index, said)).collect()
 }
 
@@ -94,7 +94,7 @@ pub fn trace_transaction<V: ChargedVm, S: StateSource>(
     tracing: &GethDebugTracingOptions,
     options: InspectOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
-    Tracers::new(tracing)?;
+    let inspection = Tracers::new(tracing)?.inspection();
     let transactions = block.transactions.len();
     if index >= transactions {
         return Err(TraceError::NoSuchTransaction { index, transactions });
@@ -107,7 +107,7 @@ pub fn trace_transaction<V: ChargedVm, S: StateSource>(
         let precompiles = &precompiles_of(engine, block);
         let done = |inspected: Inspected<'_, '_, _>| finish((block, precompiles), inspected);
         let tracer = tracer(tracing, options.memory, logs);
-        Ok(inspect(vm, db, &env, (block, index), tracer, done)?)
+        Ok(inspect(vm, db, &env, (block, index), tracer, inspection, done)?)
     });
     known(index, traced?)
 }
@@ -168,8 +168,9 @@ fn trace_call_on<'d>(
     options: CallOptions<'d>,
 ) -> Result<Said, CallError<SourceError>> {
     let tracer = tracer(tracing, options.memory, logs);
+    let inspection = tracer.tracers.inspection();
     let (mut caller, tx) = Caller::over(engine, header, db, options, request, tracer)?;
-    let result = caller.inspect(tx.clone())?;
+    let result = caller.execute(tx.clone(), inspection)?;
     trace_of(engine, &mut caller, (request, tx), &result)
 }
 

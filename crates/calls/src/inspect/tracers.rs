@@ -28,7 +28,7 @@ use revm_inspectors::tracing::{
     DebugInspector, DebugInspectorError, TracingInspector, TracingInspectorConfig, types::CallTrace,
 };
 use serde::{Deserialize as _, Serialize};
-use warpline_engine::ReadFailed;
+use warpline_engine::{Inspection, ReadFailed};
 
 use super::{
     StateBefore,
@@ -144,6 +144,22 @@ impl Tracers {
             _ => None,
         });
         Ok(Self { all, is_mux, words, accesses, ..Self::default() })
+    }
+
+    /// What the tracers must see. Frames suffice for most of them: [`Words`] needs only the last step of each.
+    pub(super) fn inspection(&self) -> Inspection {
+        let needs_steps = |(_, tracer): &(_, Tracer)| match &tracer.inspector {
+            DebugInspector::CallTracer(calls, _) => calls.config().record_steps,
+            DebugInspector::FourByte(_)
+            | DebugInspector::Noop(_)
+            | DebugInspector::StateGasTracer(_) => false,
+            _ => true,
+        };
+        if self.accesses.is_some() || self.all.iter().any(needs_steps) {
+            Inspection::Instructions
+        } else {
+            Inspection::Effects
+        }
     }
 
     fn has_part(&self, part: TraceType) -> bool {

@@ -18,8 +18,8 @@ use revm::{
     primitives::hardfork::SpecId,
 };
 use warpline_engine::{
-    BlockVm, Engine, EngineBug, Ethereum, EvmOf, ExecutionError, InvalidBlock, ReadFailed,
-    SourceError, ethereum::env_of_header,
+    BlockVm, Engine, EngineBug, Ethereum, EvmOf, ExecutionError, Inspection, InvalidBlock,
+    ReadFailed, SourceError, ethereum::env_of_header,
 };
 use warpline_primitives::{Account, Receipt, RecoveredBlock, StateDiff};
 
@@ -187,7 +187,7 @@ impl<'d> Simulation<'d> {
             tx.nonce = 0;
             offer_blob_fee(&mut tx, env, evm.parts().0)?;
         }
-        let result = match evm.inspect(tx.clone()) {
+        let result = match evm.call(tx.clone(), Inspection::Effects) {
             Ok(result) => result,
             Err(error) => return Err(why(evm.parts().0, error, &tx, env, outcomes.calls.len())),
         };

@@ -5,6 +5,7 @@
 mod blocks;
 mod calls;
 mod chain;
+mod checkpoints;
 mod expected;
 mod flat;
 mod indexers;

@@ -1,9 +1,6 @@
 //! Executes a transaction with [`Charges`] in revm's own loop, and credits each fee at once.
 
-use std::{
-    cell::{Cell, RefCell},
-    marker::PhantomData,
-};
+use std::cell::{Cell, RefCell};
 
 use alloy_evm::{Database, eth::EthEvmContext};
 use alloy_primitives::U256;
@@ -21,8 +18,11 @@ use revm::{
         EthFrame, FrameResult, Handler, MainnetHandler, PrecompileProvider,
         instructions::EthInstructions, post_execution, pre_execution, validation,
     },
-    inspector::InspectorHandler,
-    interpreter::{InitialAndFloorGas, InterpreterResult, interpreter::EthInterpreter},
+    inspector::InspectorHandler as _,
+    interpreter::{
+        InitialAndFloorGas, InterpreterResult, interpreter::EthInterpreter,
+        interpreter_action::FrameInit,
+    },
     state::EvmState,
 };
 
@@ -32,7 +32,11 @@ use super::Charges;
 pub type PlainEvm<DB, I, P> =
     RevmEvm<EthEvmContext<DB>, I, EthInstructions<EthInterpreter, EthEvmContext<DB>>, P, EthFrame>;
 
-type Failure<DB> = EVMError<<DB as revm::Database>::Error>;
+pub(super) type Failure<DB> = EVMError<<DB as revm::Database>::Error>;
+
+/// Runs the frames of a transaction, from its first one to its result.
+type FrameLoop<'l, DB, I, P> =
+    &'l mut dyn FnMut(&mut PlainEvm<DB, I, P>, FrameInit) -> Result<FrameResult, Failure<DB>>;
 
 /// Executes `tx` with `charges`, and commits nothing. The state includes all fees.
 ///
@@ -47,16 +51,13 @@ where
     DB: Database,
     P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
 {
-    let mut handler = Plain { evm: PhantomData, steps: Steps::new(charges) };
-    let (result, state) = handler.steps.is_forced.around(evm, tx, |evm| handler.run(evm));
-    Ok(ResultAndState::new(handler.steps.rebated(result?), state))
+    transact_in(evm, tx, charges, &mut |evm, first| {
+        MainnetHandler::<_, _, EthFrame>::default().run_exec_loop(evm, first)
+    })
 }
 
 /// As [`transact_plainly`], with the inspector of `evm`.
-///
-/// # Errors
-/// As [`transact_plainly`].
-pub fn inspect_plainly<DB, I, P>(
+pub(super) fn inspect_plainly<DB, I, P>(
     evm: &mut PlainEvm<DB, I, P>,
     tx: TxEnv,
     charges: impl Charges,
@@ -66,8 +67,24 @@ where
     I: Inspector<EthEvmContext<DB>>,
     P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
 {
-    let mut handler = Plain { evm: PhantomData, steps: Steps::new(charges) };
-    let (result, state) = handler.steps.is_forced.around(evm, tx, |evm| handler.inspect_run(evm));
+    transact_in(evm, tx, charges, &mut |evm, first| {
+        MainnetHandler::<_, _, EthFrame>::default().inspect_run_exec_loop(evm, first)
+    })
+}
+
+/// As [`transact_plainly`], in the loop `frames`. An inspector has no hook outside that loop.
+pub(super) fn transact_in<DB, I, P>(
+    evm: &mut PlainEvm<DB, I, P>,
+    tx: TxEnv,
+    charges: impl Charges,
+    frames: FrameLoop<'_, DB, I, P>,
+) -> Result<ResultAndState, Failure<DB>>
+where
+    DB: Database,
+    P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
+{
+    let mut handler = Plain { frames, steps: Steps::new(charges) };
+    let (result, state) = handler.steps.is_forced.around(evm, tx, |evm| handler.run(evm));
     Ok(ResultAndState::new(handler.steps.rebated(result?), state))
 }
 
@@ -208,12 +225,12 @@ impl<C: Charges> Steps<C> {
 }
 
 /// revm's handler for mainnet, with charges.
-struct Plain<EVM, C> {
-    evm: PhantomData<EVM>,
+struct Plain<'l, DB: Database, I, P, C> {
+    frames: FrameLoop<'l, DB, I, P>,
     steps: Steps<C>,
 }
 
-impl<DB, I, P, C> Handler for Plain<PlainEvm<DB, I, P>, C>
+impl<DB, I, P, C> Handler for Plain<'_, DB, I, P, C>
 where
     DB: Database,
     P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
@@ -235,6 +252,14 @@ where
         self.steps.prepay(&mut evm.ctx)
     }
 
+    fn run_exec_loop(
+        &mut self,
+        evm: &mut Self::Evm,
+        first: FrameInit,
+    ) -> Result<FrameResult, Self::Error> {
+        (self.frames)(evm, first)
+    }
+
     fn reward_beneficiary(
         &self,
         evm: &mut Self::Evm,
@@ -253,14 +278,4 @@ where
     ) -> Result<ExecutionResult, Self::Error> {
         self.steps.recover(evm, error)
     }
-}
-
-impl<DB, I, P, C> InspectorHandler for Plain<PlainEvm<DB, I, P>, C>
-where
-    DB: Database,
-    I: Inspector<EthEvmContext<DB>>,
-    P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
-    C: Charges,
-{
-    type IT = EthInterpreter;
 }

@@ -71,7 +71,7 @@ impl<H: Host + ?Sized> Tables<'_, H> {
     }
 }
 
-/// The two ways in which a frame advances. `()` only executes, and a recording also watches.
+/// The two ways in which a frame advances. `()` only executes, and a recording or an inspector also watches.
 pub(super) trait Steps<H: Host + ?Sized> {
     #[inline(always)]
     fn run_common(&mut self, interpreter: &mut Interpreter, withheld: u64, _host: &mut H) {
