@@ -42,8 +42,9 @@ use crate::{
 /// After a transaction has read this many values from the parent state, another worker reads ahead
 /// for it.
 const MANY_MISSES: u32 = 4;
-/// The maximum number of guessed values in one execution.
-const MAX_GUESSES: u32 = 1024;
+/// The maximum number of guessed values in one execution. A transaction within the gas cap of EIP-7825 cannot read
+/// more, so one guess finds all its keys. Each further guess would pay the allowance for the known ones again.
+const MAX_GUESSES: u32 = 8192;
 /// The maximum number of hot accounts that a worker remembers.
 const MAX_HOT: usize = 64;
 /// The number of unwritten contracts that a worker remembers.

@@ -124,6 +124,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         if commits.hands_over && next.get() < transactions {
             handovers.fetch_add(1, Relaxed);
         }
+        read_ahead::finish_withdrawals(&job, memory, pool);
         match run.in_order(next, least, &mut commits, (pool, &mut work))? {
             After::Parallel(next) => run.scheduler = run.scheduler.resume_at(next),
             After::End { state, requests } => {

@@ -5,6 +5,7 @@
 
 use alloy_consensus::Transaction;
 use alloy_eips::eip2930::AccessListItem;
+use alloy_primitives::Address;
 use warpline_primitives::{Account, Chance, Location, StateSource};
 
 use crate::{
@@ -15,6 +16,7 @@ use crate::{
         parent::Parent,
         scheduler::{Seat, WINDOW},
     },
+    pool::Pool,
     vm::BlockVm,
 };
 
@@ -27,8 +29,7 @@ const WORTH_READING: Chance = Chance::percent(20);
 /// The keys that `job`'s block names: recipients of fees and withdrawals, and the access lists of the
 /// first transactions (EIP-2930).
 pub(crate) fn of_block<V: BlockVm, S>(job: &Job<'_, V, S>) -> impl Iterator<Item = Key> {
-    let paid = job.block.withdrawals.iter().flat_map(|list| list.iter()).map(|it| it.address);
-    let paid = std::iter::once(job.rules.beneficiary).chain(paid);
+    let paid = std::iter::once(job.rules.beneficiary).chain(withdrawal_recipients(job));
     let started = job.block.transactions.iter().take(WINDOW as usize);
     let listed = started.flat_map(|tx| tx.access_list().into_iter().flat_map(|list| list.iter()));
     let listed = listed.flat_map(|AccessListItem { address, storage_keys }| {
@@ -36,6 +37,32 @@ pub(crate) fn of_block<V: BlockVm, S>(job: &Job<'_, V, S>) -> impl Iterator<Item
         std::iter::once(Key::Account { address: *address, runs: true }).chain(slots)
     });
     paid.map(|address| Key::Account { address, runs: false }).chain(listed)
+}
+
+fn withdrawal_recipients<V: BlockVm, S>(job: &Job<'_, V, S>) -> impl Iterator<Item = Address> {
+    let withdrawals = job.block.withdrawals.iter().flat_map(|list| list.iter());
+    withdrawals.map(|withdrawal| withdrawal.address)
+}
+
+/// Reads the recipients of withdrawals that the memory still lacks, if reads are slow. The workers stop reading at the
+/// last transaction's commit, and the step after it would read the rest one by one.
+pub(crate) fn finish_withdrawals<V: BlockVm, S: StateSource>(
+    job: &Job<'_, V, S>,
+    memory: &Memory,
+    pool: &Pool,
+) {
+    let Some(depth) = pool.depth() else { return };
+    let is_unread = |address: &Address| memory.find_account(*address).is_none();
+    let mut unread: Vec<_> = withdrawal_recipients(job).filter(is_unread).collect();
+    unread.sort_unstable();
+    unread.dedup();
+    if unread.len() < 2 {
+        return;
+    }
+    pool.for_each(depth.min(unread.len()), unread.len(), |index| {
+        let address = unread[index];
+        let _ = memory.account(address, PARENT, || load(job.source, address));
+    });
 }
 
 /// The keys that the hints name, in the order of the transactions.
@@ -88,7 +115,7 @@ fn read_code<V: BlockVm, S: StateSource>(
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{Address, U256};
+    use alloy_primitives::U256;
     use warpline_primitives::{AccessHint, AccessHints, TransactionHints};
 
     use super::*;

@@ -27,7 +27,7 @@ use crate::{
     sync::{Mutex, atomic::Ordering::Relaxed},
     vm::{
         BalanceUses, BlockVm, EnvOf, EvmOf, HaltOf, InputSet, Noted, Registers, Transacted,
-        classify, diff_of,
+        classify, diff_of, relax_for_reading_ahead,
     },
 };
 
@@ -500,15 +500,14 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         self.evm_in(self.job.env.clone(), WorkerDb::new(self, worker, seat))
     }
 
-    /// An EVM for the same worker that only reads ahead. It does not check nonces, because earlier
-    /// transactions of the sender may not be executed.
+    /// An EVM for the same worker that only reads ahead.
     pub(crate) fn evm_ahead<'r>(
         &'r self,
         worker: usize,
         seat: Option<Seat<'r>>,
     ) -> EvmOf<V, WorkerDb<'r, S>> {
         let mut env = self.job.env.clone();
-        env.cfg_env.disable_nonce_check = true;
+        relax_for_reading_ahead(&mut env.cfg_env);
         self.evm_in(env, WorkerDb::new(self, worker, seat))
     }
 

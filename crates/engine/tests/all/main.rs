@@ -16,6 +16,7 @@ mod hints;
 mod hostile;
 mod perturbation;
 mod random;
+mod read_ahead;
 mod senders;
 mod trace;
 mod workloads;

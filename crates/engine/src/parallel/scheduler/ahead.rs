@@ -95,6 +95,8 @@ impl Queue {
         match ahead {
             Ahead::Read(key) if lists.keys.len() < MAX_KEYS => lists.keys.push_back(key),
             Ahead::Read(_) => {}
+            // A guess waits until all keys are read. A second one would start with it, and find the same keys.
+            Ahead::Guess(_) if lists.guesses().any(|waiting| *waiting == ahead) => {}
             // First, because this transaction is being executed, and others wait for it.
             Ahead::Guess(_) => lists.transactions.push_front(ahead),
             Ahead::Execute(_) => lists.transactions.push_back(ahead),
@@ -140,6 +142,10 @@ impl Queue {
 }
 
 impl Lists {
+    fn guesses(&self) -> impl Iterator<Item = &Ahead> {
+        self.transactions.iter().take_while(|ahead| matches!(ahead, Ahead::Guess(_)))
+    }
+
     fn len(&self) -> usize {
         self.keys.len() + self.transactions.len()
     }
