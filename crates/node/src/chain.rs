@@ -82,6 +82,7 @@ pub(crate) use self::{
     layers::Layers,
     loaded::LoadedBlock,
     parts::BlockParts,
+    view::ChainInstance,
 };
 use self::{logs::Logs, peg::Peg, read_pool::ReadPool, tries::Tries, writer::Writer};
 use crate::event::EventSender;

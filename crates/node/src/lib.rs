@@ -58,6 +58,7 @@
 //! [`config::Namespace`]. Our own methods start with
 //! `warpline_`. `rpc/methods.rs` and `dev/methods.rs` list the files, and the latter has the
 //! `ALIASES`, such as `hardhat_…`.
+//! A value that the method derives from one block belongs in the cache of `rpc/methods/derived.rs`.
 //!
 //! If the method takes a block or a transaction, also list it in two places. With `subject` in
 //! `dev/methods/forked.rs`, a fork asks its upstream node about earlier blocks. With `Subject::of`

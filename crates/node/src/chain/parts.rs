@@ -1,6 +1,6 @@
 //! Reads single transactions and receipts of a block, in memory or in the database.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use alloy_consensus::{Transaction as _, transaction::Recovered};
 use alloy_primitives::{Address, Log};
@@ -72,12 +72,12 @@ impl<'v> BlockParts<'v> {
     }
 
     /// Returns the logs of each receipt.
-    pub(crate) fn logs(&self) -> Result<Vec<Cow<'v, [Log]>>, StorageError> {
+    pub(crate) fn logs(&self) -> Result<Vec<Vec<Log>>, StorageError> {
         Ok(match &self.0 {
             Source::Recent(block) => {
-                block.contents.receipts.iter().map(|it| it.logs().into()).collect()
+                block.contents.receipts.iter().map(|receipt| receipt.logs().to_vec()).collect()
             }
-            Source::Stored(block) => block.logs()?.into_iter().map(Into::into).collect(),
+            Source::Stored(block) => block.logs()?,
         })
     }
 

@@ -10,7 +10,15 @@
 //! A view reads the [layers](super::layers::Layers) on top of the database. A development node also has
 //! [edits](crate::Edit), and can be a fork that reads unchanged state from an upstream node.
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Instant};
+use std::{
+    collections::BTreeMap,
+    ops::RangeInclusive,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Instant,
+};
 
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{Account, Receipt, RecoveredBlock, StateSource};
@@ -34,6 +42,7 @@ use crate::event::EventBlock;
 /// While it exists, the database keeps the files that it sees. So it should be short-lived.
 #[derive(Debug)]
 pub struct ChainView {
+    instance: ChainInstance,
     stored: Arc<View>,
     /// On a side branch that leaves the chain within `stored`, the last common block. The view hides later ones.
     branch_point: Option<Box<StoredHeader>>,
@@ -50,10 +59,17 @@ pub struct ChainView {
     synced: Option<u64>,
 }
 
+/// Tells the chains of one process apart. A development node switches to another chain when it forks or loads a dump.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ChainInstance(u64);
+
 impl ChainView {
     pub(super) fn new(stored: Arc<View>, fork: Option<Arc<Fork>>) -> Self {
+        // Relaxed: each chain gets another number, in any order.
+        static INSTANCES: AtomicU64 = AtomicU64::new(0);
         let finality = Finality::default();
         Self {
+            instance: ChainInstance(INSTANCES.fetch_add(1, Relaxed)),
             stored,
             branch_point: None,
             recent: Vec::new(),
@@ -69,6 +85,7 @@ impl ChainView {
     fn with(&self, stored: &Arc<View>, recent: Vec<Arc<RecentBlock>>) -> Self {
         let (edits, fork) = (Arc::clone(&self.edits), self.fork.clone());
         Self {
+            instance: self.instance,
             stored: Arc::clone(stored),
             branch_point: None,
             recent,
@@ -78,6 +95,11 @@ impl ChainView {
             certified: self.certified.clone(),
             synced: self.synced,
         }
+    }
+
+    /// The chain that this is a view of.
+    pub(crate) const fn instance(&self) -> ChainInstance {
+        self.instance
     }
 
     /// Which blocks are final.

@@ -14,6 +14,7 @@ pub(crate) mod calls;
 mod certificates;
 mod context;
 mod debug;
+mod derived;
 mod engine;
 mod error;
 pub(crate) mod execution;

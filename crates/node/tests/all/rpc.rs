@@ -3,6 +3,7 @@
 mod calls;
 pub(crate) mod chain;
 mod compat;
+mod derived;
 mod hostile;
 mod metrics;
 pub(crate) mod node;

@@ -3,7 +3,6 @@
 use std::{num::NonZeroUsize, sync::Arc, thread};
 
 use alloy_eips::BlockId;
-use parking_lot::Mutex;
 use warpline_calls::TraceMemory;
 use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
@@ -13,9 +12,10 @@ use super::{
     Deadline, RpcError, Settings, Weight,
     addresses::LazyAddressIndex,
     batcher::{Batcher, Submission},
+    derived::DerivedCache,
     engine::EngineApiState,
     expired::{OpenLookups, RecentHashes},
-    fees::TipCache,
+    fees::TipHistory,
     filters::Filters,
     pool::ThreadPool,
     position::RemovedBlocks,
@@ -84,8 +84,8 @@ pub(crate) struct Node {
     pub(super) filter_budget: FilterBudget,
     /// Blocks that reorgs have removed. Filters report their logs as removed.
     pub(super) removed_blocks: RemovedBlocks,
-    /// The cache for the suggested priority fee.
-    pub(super) tip: Mutex<TipCache>,
+    pub(super) derived: DerivedCache,
+    pub(super) tips: TipHistory,
     pub(crate) memory: ClientMemory,
     /// The part of `memory` for traces, as tracers take it.
     pub(crate) trace_memory: TraceMemory,
@@ -116,7 +116,8 @@ impl Node {
             awaited_batcher: Batcher::new(),
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
-            tip: Mutex::default(),
+            derived: DerivedCache::beside(&context.reader.database()),
+            tips: TipHistory::default(),
             trace_memory: TraceMemory::within(memory.traces.clone()),
             memory,
             consensus: EngineApiState::default(),

@@ -1,19 +1,21 @@
 //! Gas prices, and the history of fees.
 
+mod of_block;
 mod upstream;
 
-use std::sync::Arc;
-
-use alloy_consensus::{Header, Transaction as _};
-use alloy_primitives::{B256, U256};
-use alloy_rpc_types_eth::{FeeHistory, TxGasAndReward};
+use alloy_consensus::Header;
+use alloy_eips::BlockNumHash;
+use alloy_primitives::U256;
+use alloy_rpc_types_eth::FeeHistory;
 use parking_lot::Mutex;
 use warpline_storage::StoredHeader;
 
-use self::upstream::UpstreamMinTip;
+use self::{
+    of_block::{HeaderFees, Tips},
+    upstream::UpstreamMinTip,
+};
 use super::{
     Argument, ArgumentError, Call, Json, Node, NumberOrTag, Quantity, Registry, RpcError, blocks,
-    transactions::receipts_of,
 };
 use crate::ChainView;
 
@@ -24,10 +26,7 @@ const MAX_PERCENTILES: usize = 100;
 
 /// The suggested tip is a percentile of the lowest tips of the latest blocks.
 const SAMPLED_BLOCKS: u64 = 20;
-const SAMPLED_TIPS_PER_BLOCK: usize = 3;
 const SUGGESTED_PERCENTILE: usize = 60;
-/// Lower tips are ignored: they are typical of transactions that the block's builder added itself.
-const MIN_SAMPLED_TIP_WEI: u128 = 2;
 /// The default tip of a development node: 1 gwei.
 pub(crate) const DEV_TIP_WEI: u128 = 1_000_000_000;
 /// Maximum suggestion: 500 gwei.
@@ -42,11 +41,12 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("eth_feeHistory", fee_history);
 }
 
+/// What the suggestion of a tip needs beyond the latest blocks.
 #[derive(Debug, Default)]
-pub(super) struct TipCache {
-    /// The last sampled tip, with the hash of the head at that time.
-    sampled: Option<(B256, u128)>,
-    upstream_minimum: Arc<Mutex<UpstreamMinTip>>,
+pub(super) struct TipHistory {
+    /// The last suggestion in wei. It stays while the latest blocks have no tips.
+    last: Mutex<Option<u128>>,
+    upstream_minimum: Mutex<UpstreamMinTip>,
 }
 
 /// The lowest tip in wei with which a transaction gets into a block through this node.
@@ -55,8 +55,7 @@ fn minimum_tip(call: &Call) -> u128 {
     let (None, Some(upstream)) = (&context.sequencer, &context.block_maker) else {
         return context.min_tip;
     };
-    let upstream_minimum = Arc::clone(&call.node.tip.lock().upstream_minimum);
-    let upstream_minimum = upstream_minimum.lock().get(upstream);
+    let upstream_minimum = call.node.tips.upstream_minimum.lock().get(upstream);
     upstream_minimum.min(MAX_SUGGESTED_TIP_WEI).max(context.min_tip)
 }
 
@@ -133,48 +132,25 @@ pub(crate) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
     if min > 0 && head.gas_used <= head.gas_limit / 2 {
         return Ok(min);
     }
-    let cached = call.node.tip.lock().sampled;
-    if let Some((_, tip)) = cached.filter(|(of, _)| of == hash) {
-        return Ok(tip.max(min));
-    }
     let mut tips = Vec::new();
     let first = head.number.saturating_sub(SAMPLED_BLOCKS - 1).max(view.complete_from());
-    for number in first..=head.number {
-        call.deadline.check()?;
-        let block = blocks::block(view, number)?;
-        let base_fee = block.header.base_fee_per_gas.unwrap_or_default();
-        let mut tips_of_block: Vec<_> = block
-            .transactions
-            .iter()
-            .filter(|tx| tx.signer() != block.header.beneficiary)
-            .filter_map(|tx| tx.effective_tip_per_gas(base_fee))
-            .filter(|tip| *tip >= MIN_SAMPLED_TIP_WEI)
-            .collect();
-        tips_of_block.sort_unstable();
-        tips.extend(tips_of_block.into_iter().take(SAMPLED_TIPS_PER_BLOCK));
+    for fees in HeaderFees::of_range(call, view, first..=head.number, *hash)? {
+        tips.extend_from_slice(&Tips::of(call, view, fees.block)?.sample);
     }
     tips.sort_unstable();
     let index = tips.len().saturating_sub(1) * SUGGESTED_PERCENTILE / 100;
-    let previous = cached.map(|(_, tip)| tip);
     let default = if call.node.settings.has_min_tip { DEV_TIP_WEI } else { 0 };
-    let tip = tips.get(index).copied().or(previous).unwrap_or(default).min(MAX_SUGGESTED_TIP_WEI);
-    call.node.tip.lock().sampled = Some((*hash, tip));
+    let mut last = call.node.tips.last.lock();
+    let tip = tips.get(index).copied().or(*last).unwrap_or(default).min(MAX_SUGGESTED_TIP_WEI);
+    *last = Some(tip);
     Ok(tip.max(min))
 }
 
 /// anvil's suggestion: the lowest tip in the head, but at least 1 gwei.
 fn lowest_tip_of_head(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
     let StoredHeader { header: head, hash, .. } = view.head();
-    let cached = call.node.tip.lock().sampled;
-    if let Some((_, tip)) = cached.filter(|(of, _)| of == hash) {
-        return Ok(tip);
-    }
-    let (block, base_fee) = (blocks::block(view, head.number)?, head.base_fee_per_gas);
-    let tips = block.transactions.iter();
-    let lowest = tips.filter_map(|tx| tx.effective_tip_per_gas(base_fee.unwrap_or_default())).min();
-    let tip = lowest.unwrap_or_default().max(DEV_TIP_WEI);
-    call.node.tip.lock().sampled = Some((*hash, tip));
-    Ok(tip)
+    let tips = Tips::of(call, view, BlockNumHash::new(head.number, *hash))?;
+    Ok(tips.lowest.unwrap_or_default().max(DEV_TIP_WEI))
 }
 
 #[derive(Debug, Default)]
@@ -231,100 +207,31 @@ fn fee_history(
     // Wallets take their tip from the rewards. So these are raised to the node's minimum tip.
     // Otherwise Foundry's `cast` would offer 1 wei after empty blocks.
     let min = if percentiles.is_empty() { 0 } else { minimum_tip(call) };
-    for number in oldest..=newest {
-        call.deadline.check()?;
-        let header = blocks::header(&view, number)?.header;
-        let rules = call.context().rules().rules_for(&header);
-        history.base_fee_per_gas.push(header.base_fee_per_gas.unwrap_or_default().into());
-        history.gas_used_ratio.push(ratio(header.gas_used, header.gas_limit));
-        history.base_fee_per_blob_gas.push(rules.blob_base_fee(&header).unwrap_or_default());
-        let max_blob_gas = rules.blob_params_at(header.timestamp);
-        let max_blob_gas = max_blob_gas.map_or(0, |params| params.max_blob_gas_per_block());
-        let blob_gas_used = header.blob_gas_used.unwrap_or_default();
-        history.blob_gas_used_ratio.push(ratio(blob_gas_used, max_blob_gas));
+    let last = blocks::header(&view, newest)?;
+    for fees in HeaderFees::of_range(call, &view, oldest..=newest, last.hash)? {
+        history.base_fee_per_gas.push(fees.base_fee.into());
+        history.gas_used_ratio.push(fees.gas_used_ratio);
+        history.base_fee_per_blob_gas.push(fees.blob_base_fee);
+        history.blob_gas_used_ratio.push(fees.blob_gas_used_ratio);
         if !percentiles.is_empty() {
-            let rewards = rewards(&view, &header, &percentiles)?;
-            let rewards = rewards.into_iter().map(|tip| tip.max(min)).collect();
-            history.reward.get_or_insert_default().push(rewards);
-        }
-        if number == newest {
-            // The clients of a development node can choose the base fee.
-            let next = match number < head {
-                true => blocks::header(&view, number + 1)?.header.base_fee_per_gas,
-                false => next_base_fee(call, &header),
-            };
-            history.base_fee_per_gas.push(next.unwrap_or_default().into());
-            let next = next_blob_fee(call, &header).unwrap_or_default();
-            history.base_fee_per_blob_gas.push(next);
+            let tips = Tips::of(call, &view, fees.block)?;
+            let rewards = percentiles.iter().map(|percentile| tips.by_gas.at(*percentile).max(min));
+            history.reward.get_or_insert_default().push(rewards.collect());
         }
     }
+    // The clients of a development node can choose the base fee.
+    let next = match newest < head {
+        true => blocks::header(&view, newest + 1)?.header.base_fee_per_gas,
+        false => next_base_fee(call, &last.header),
+    };
+    history.base_fee_per_gas.push(next.unwrap_or_default().into());
+    history.base_fee_per_blob_gas.push(next_blob_fee(call, &last.header).unwrap_or_default());
     Ok(history)
-}
-
-/// Returns `used / limit`, or 0 without a limit.
-#[expect(clippy::cast_precision_loss, reason = "the response needs a floating-point ratio")]
-fn ratio(used: u64, limit: u64) -> f64 {
-    if limit == 0 { 0.0 } else { used as f64 / limit as f64 }
-}
-
-/// Returns the tips at these percentiles of the gas in the block's receipts. Since Amsterdam, the
-/// header's `gas_used` can differ from the receipts' total.
-fn rewards(view: &ChainView, header: &Header, percentiles: &[f64]) -> Result<Vec<u128>, RpcError> {
-    let block = blocks::block(view, header.number)?;
-    let receipts = receipts_of(view, &block)?;
-    let base_fee = header.base_fee_per_gas.unwrap_or_default();
-    let mut gas_before = 0;
-    let mut tips = Vec::with_capacity(receipts.len());
-    for (transaction, receipt) in block.transactions.iter().zip(receipts.iter()) {
-        let gas_after = receipt.cumulative_gas_used();
-        tips.push(TxGasAndReward {
-            gas_used: gas_after.saturating_sub(gas_before),
-            reward: transaction.effective_tip_per_gas(base_fee).unwrap_or_default(),
-        });
-        gas_before = gas_after;
-    }
-    Ok(at_percentiles(tips, gas_before, percentiles))
-}
-
-fn at_percentiles(mut tips: Vec<TxGasAndReward>, gas_used: u64, percentiles: &[f64]) -> Vec<u128> {
-    tips.sort_unstable();
-    let mut tips = tips.iter();
-    let mut current = tips.next();
-    let mut gas = current.map_or(0, |tip| tip.gas_used);
-    let mut rewards = Vec::with_capacity(percentiles.len());
-    for percentile in percentiles {
-        #[expect(
-            clippy::cast_precision_loss,
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a share of an integer that is not negative"
-        )]
-        let share = (gas_used as f64 * percentile / 100.0) as u64;
-        while gas < share {
-            let Some(next) = tips.next() else { break };
-            gas += next.gas_used;
-            current = Some(next);
-        }
-        rewards.push(current.map_or(0, |tip| tip.reward));
-    }
-    rewards
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn tip(gas_used: u64, reward: u128) -> TxGasAndReward {
-        TxGasAndReward { gas_used, reward }
-    }
-
-    #[test]
-    fn percentiles_are_weighted_by_gas() {
-        let tips = vec![tip(10, 3), tip(70, 1), tip(20, 2)];
-        let at = [0.0, 70.0, 70.5, 71.0, 90.0, 91.0, 100.0];
-        assert_eq!(at_percentiles(tips, 100, &at), [1, 1, 1, 2, 2, 3, 3]);
-        assert_eq!(at_percentiles(Vec::new(), 0, &[0.0, 50.0]), [0, 0]);
-    }
 
     #[test]
     fn percentiles_must_ascend_from_0_to_100() {

@@ -10,7 +10,6 @@ use alloy_primitives::B256;
 use alloy_rpc_types_eth as rpc;
 use jsonrpsee::server::StopHandle;
 use parking_lot::Mutex;
-use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::broadcast::{
     self,
@@ -41,7 +40,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_newBlockFilter", new_block_filter)
         .light("eth_newPendingTransactionFilter", new_pending_filter)
         .serializing("eth_getFilterChanges", poll)
-        .heavy("eth_getFilterLogs", all_logs)
+        .serializing("eth_getFilterLogs", all_logs)
         .light("eth_uninstallFilter", uninstall);
 }
 
@@ -207,7 +206,7 @@ fn uninstall(call: &Call, (id,): (String,)) -> Result<bool, RpcError> {
     Ok(call.node.filters.remove(&id))
 }
 
-fn all_logs(call: &Call, (id,): (String,)) -> Result<Vec<rpc::Log>, Fault> {
+fn all_logs(call: &Call, (id,): (String,)) -> Answer {
     match call.node.filters.get(&id)?.0 {
         Kind::Logs(filter, _) => logs::all(call, filter.filter()),
         Kind::Blocks | Kind::PendingTransactions(_) => Err(RpcError::NotALogFilter.into()),
@@ -215,8 +214,7 @@ fn all_logs(call: &Call, (id,): (String,)) -> Result<Vec<rpc::Log>, Fault> {
 }
 
 /// The changes that one poll reports.
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
+#[derive(Debug)]
 enum Changes {
     Logs(Vec<rpc::Log>),
     Hashes(Vec<B256>),
@@ -224,6 +222,14 @@ enum Changes {
 }
 
 impl Changes {
+    fn to_json(&self, call: &Call) -> Answer {
+        match self {
+            Self::Logs(logs) => logs::to_json(call, logs),
+            Self::Hashes(hashes) => call.node.responses().to_json(hashes),
+            Self::Transactions(transactions) => call.node.responses().to_json(transactions),
+        }
+    }
+
     fn len(&self) -> usize {
         match self {
             Self::Logs(logs) => logs.len(),
@@ -247,7 +253,7 @@ fn poll(call: &Call, (id,): (String,)) -> Answer {
     let mut limits = ReportLimits { blocks, logs };
     loop {
         let report = report(call, &kind, &position, limits)?;
-        match call.node.responses().to_json(&report.changes) {
+        match report.changes.to_json(call) {
             Err(Fault::Rpc(RpcError::ResponseTooBig { .. }))
                 if limits.blocks > 1 || limits.logs > 1 =>
             {

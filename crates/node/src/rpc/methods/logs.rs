@@ -1,5 +1,8 @@
 //! `eth_getLogs`, and the filters that select logs.
 
+mod json;
+mod of_block;
+
 use std::{convert::Infallible, ops::RangeInclusive};
 
 use alloy_eips::BlockNumberOrTag;
@@ -9,8 +12,9 @@ use serde::Deserialize;
 use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::LogQuery;
 
+use self::of_block::BlockLogs;
 use super::{
-    Argument, ArgumentError, Call, Fault, Inconsistency, Node, Registry, RpcError, args::Prefixed,
+    Answer, Argument, ArgumentError, Call, Inconsistency, Node, Registry, RpcError, args::Prefixed,
     blocks, search_limits, transactions::RpcLogs,
 };
 use crate::{
@@ -31,7 +35,7 @@ const WORK_PER_CHECK: u64 = 1024;
 const BLOCKS_PER_LOOKUP: u16 = 4096;
 
 pub(super) fn register(methods: &mut Registry) {
-    methods.heavy("eth_getLogs", logs);
+    methods.serializing("eth_getLogs", logs);
 }
 
 /// The blocks in which a filter searches.
@@ -330,7 +334,7 @@ pub(super) fn search(
             number = next;
             continue;
         }
-        let (more, work) = logs_of_block(view, filter, number)?;
+        let (more, work) = logs_of_block(call, view, filter, number)?;
         (blocks, block_work) = (blocks + u64::from(number <= written), block_work + work);
         if !found.logs.is_empty() && found.logs.len() + more.len() > max {
             found.stopped_after = Some((number - 1, Limit::Logs));
@@ -359,34 +363,45 @@ pub(super) fn max_logs(limits: &RpcLimits) -> usize {
 
 /// Returns the matching logs of a block. If it has none, also returns the wasted work.
 fn logs_of_block(
+    call: &Call,
     view: &ChainView,
     filter: &LogFilter,
     number: u64,
 ) -> Result<(Vec<rpc::Log>, u64), RpcError> {
     let block = view.parts(number)?.ok_or_else(|| blocks::missing(number))?;
-    let receipts = block.logs()?;
-    if !receipts.iter().any(|logs| logs.iter().any(|log| filter.matches(log))) {
-        let items: usize = receipts.iter().map(|logs| 1 + logs.len()).sum();
+    let decoded = BlockLogs::of(call, view, &block)?;
+    if !decoded.receipts().flatten().any(|log| filter.matches(log)) {
+        let items: usize = decoded.receipts().map(|logs| 1 + logs.len()).sum();
         return Ok((Vec::new(), BLOCK_WORK + ITEM_WORK * items as u64));
     }
-    if block.transaction_count() != receipts.len() {
-        let (transactions, receipts) = (block.transaction_count(), receipts.len());
+    let transactions = block.transaction_count();
+    let receipts = decoded.receipts().len();
+    if transactions != receipts {
         let problem = Inconsistency::Receipts { transactions, receipts };
         return Err(RpcError::Inconsistent { number, problem });
     }
-    let start = |index, before| RpcLogs::read(&block, index, before);
-    Ok((filter.matching_logs(receipts.iter().map(|logs| &**logs), start)?, 0))
+    let start = |index, before| {
+        let hash = decoded.transaction_hash(&block, index)?;
+        Ok::<_, RpcError>(RpcLogs::of_hash(block.header(), hash, index, before))
+    };
+    Ok((filter.matching_logs(decoded.receipts(), start)?, 0))
 }
 
-/// Returns all logs that match `filter`. After a limit, the error names a range that stays below it.
-pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, Fault> {
+/// Serializes logs within the limits of a response.
+pub(super) fn to_json(call: &Call, logs: &[rpc::Log]) -> Answer {
+    call.node.responses().write_json(|writer| json::write(writer, logs))
+}
+
+/// Answers with all logs that match `filter`. After a limit, the error names a range that stays below it.
+pub(super) fn all(call: &Call, filter: &LogFilter) -> Answer {
     let view = call.view();
     let range = filter.range(call, &view)?;
     let (from, max) = (*range.start(), max_logs(call.limits()));
-    let found = search(call, &view, filter, range.clone(), max)?;
+    let mut found = search(call, &view, filter, range.clone(), max)?;
     match found.stopped_after {
         None => {
-            Ok([before_fork(&view, filter, range)?, found.logs].into_iter().flatten().collect())
+            found.logs.splice(..0, before_fork(&view, filter, range)?);
+            to_json(call, &found.logs)
         }
         Some((last, Limit::Logs)) => Err(RpcError::TooManyLogs { max, from, last }.into()),
         Some((_, Limit::Bytes)) => {
@@ -425,7 +440,7 @@ pub(super) fn before_fork(
         .map_err(RpcError::Serialize)
 }
 
-fn logs(call: &Call, (filter,): (LogFilter,)) -> Result<Vec<rpc::Log>, Fault> {
+fn logs(call: &Call, (filter,): (LogFilter,)) -> Answer {
     filter.check_size(&call.node, 0)?;
     all(call, &filter)
 }

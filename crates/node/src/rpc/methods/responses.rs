@@ -30,10 +30,24 @@ impl Responses {
 
     /// Fails with [`RpcError::ResponseTooBig`], or if the memory is in use.
     pub(crate) fn to_json(&self, result: &impl Serialize) -> Answer {
-        let memory = self.memory.as_ref().map(MemoryBudget::reserve);
-        let mut json = Buffer { bytes: Vec::new(), max_bytes: self.max_bytes, memory };
+        let mut json = self.buffer();
         let written = serde_json::to_writer(&mut json, result);
         json.finish(written)
+    }
+
+    /// As [`to_json`](Self::to_json), for a result that `write` encodes itself.
+    pub(super) fn write_json(
+        &self,
+        write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Answer {
+        let mut json = self.buffer();
+        let written = write(&mut json).map_err(serde_json::Error::io);
+        json.finish(written)
+    }
+
+    fn buffer(&self) -> Buffer {
+        let memory = self.memory.as_ref().map(MemoryBudget::reserve);
+        Buffer { bytes: Vec::new(), max_bytes: self.max_bytes, memory }
     }
 }
 

@@ -118,6 +118,10 @@ impl<'b> Mined<'b> {
         Ok(Self { header, block_hash: *hash, index, transaction: Cow::Owned(transaction) })
     }
 
+    pub(super) fn hash(&self) -> B256 {
+        *self.transaction.tx_hash()
+    }
+
     /// Converts the transaction for a response.
     pub(super) fn into_rpc(self) -> RpcTransaction {
         let info = TransactionInfo {
@@ -362,13 +366,22 @@ impl RpcLogs {
         Mined::of(block, index).logs(logs_before)
     }
 
-    /// As [`new`](Self::new), and decodes only this transaction.
-    pub(super) fn read(
-        block: &BlockParts<'_>,
+    /// As [`new`](Self::new), for a transaction that is not decoded.
+    pub(super) const fn of_hash(
+        block: &StoredHeader,
+        transaction_hash: B256,
         index: usize,
         logs_before: usize,
-    ) -> Result<Self, RpcError> {
-        Ok(Mined::read(block, index)?.logs(logs_before))
+    ) -> Self {
+        Self {
+            block_hash: block.hash,
+            block_number: block.header.number,
+            block_timestamp: block.header.timestamp,
+            transaction_hash,
+            transaction_index: index as u64,
+            log_index: logs_before as u64,
+            is_removed: false,
+        }
     }
 
     /// Marks the logs as removed: their block is no longer part of the chain.
