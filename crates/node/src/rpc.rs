@@ -9,6 +9,7 @@
 //! Everything that a client can make larger has a limit: messages, queues, filters, subscriptions
 //! and running time. A request above a limit fails, and other clients are served as before.
 
+mod bypass;
 pub(crate) mod codes;
 mod memory;
 pub(crate) mod methods;

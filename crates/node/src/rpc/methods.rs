@@ -70,6 +70,7 @@ pub(crate) use pool::{Deadline, Weight};
 pub(crate) use request::Request;
 pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_batch};
 
+use super::bypass::Bypass;
 use crate::Finality;
 
 /// Returns all methods of all namespaces.
@@ -257,7 +258,7 @@ impl Registry {
     fn add_handler(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
         let (subject, is_for_consensus) = (sync_gate::Subject::of(name), self.is_for_consensus);
         self.add(|module| {
-            let added = module.register_async_method(name, move |params, node, _| {
+            let added = module.register_async_method(name, move |params, node, extensions| {
                 let start = Arc::clone(&start);
                 async move {
                     let answer = match subject {
@@ -273,7 +274,9 @@ impl Registry {
                         }
                         None => start(Arc::clone(&node), params).await,
                     };
-                    answer.map_err(|fault| node.reworded(fault).respond(name))
+                    answer
+                        .map(|result| Bypass::divert(&extensions, result))
+                        .map_err(|fault| node.reworded(fault).respond(name))
                 }
             });
             added.map(drop)

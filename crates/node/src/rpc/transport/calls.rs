@@ -10,8 +10,9 @@ use alloy_primitives::{B256, Bytes};
 use jsonrpsee::{
     core::middleware::{Batch, BatchEntry, Notification, RpcServiceT},
     server::{
-        BatchResponseBuilder, ConnectionId, MethodCallback, MethodResponse, Methods,
+        BatchResponseBuilder, ConnectionId, HttpResponse, MethodCallback, MethodResponse, Methods,
         ResponsePayload,
+        http::response::{from_method_response, ok_response},
     },
     types::{ErrorCode, ErrorObjectOwned, Id, Request},
 };
@@ -24,7 +25,11 @@ use crate::{
     config::RpcLimits,
     dialect::Dialect,
     metrics,
-    rpc::{codes::TIMED_OUT, memory::no_memory},
+    rpc::{
+        bypass::{self, Bypass},
+        codes::TIMED_OUT,
+        memory::no_memory,
+    },
 };
 
 /// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND_METHOD`], and
@@ -132,25 +137,37 @@ impl Calls {
         &self,
         body: &[u8],
         flow_control: &FlowControl,
-    ) -> Option<MethodResponse> {
+    ) -> Option<HttpResponse> {
         // serde would also deserialize a struct from an array, which here is a batch.
         let body = Some(body).filter(|body| body.starts_with(b"{"))?;
-        let request: Request<'_> = serde_json::from_slice(body).ok()?;
+        let mut request: Request<'_> = serde_json::from_slice(body).ok()?;
         let MethodCallback::Async(method) = self.methods.method(request.method_name())? else {
             return None;
         };
-        let call = |request: Request<'_>| {
-            let (id, params) = (request.id().into_owned(), request.params().into_owned());
+        let bypass = Bypass::default();
+        request.extensions.insert(bypass.clone());
+        let max_bytes = self.limits.response_bytes() as usize;
+        let mut large_body = None;
+        let call = async |request: Request<'_>| {
+            let id = request.id().into_owned();
+            let params = request.params().into_owned();
             // Only subscriptions use the connection.
-            method(
-                id,
-                params,
-                ConnectionId(0),
-                self.limits.response_bytes() as usize,
-                request.extensions,
-            )
+            let response =
+                method(id.clone(), params, ConnectionId(0), max_bytes, request.extensions).await;
+            let Some(result) = bypass.take() else { return response };
+            large_body = bypass::with_result(response.as_json(), &result, max_bytes);
+            if large_body.is_some() {
+                return response;
+            }
+            // jsonrpsee words the error for a response that is too large.
+            MethodResponse::response(id, ResponsePayload::success(result), max_bytes)
         };
-        Some(flow_control.queue(request.id(), self.answer(request, call).await))
+        let id = request.id();
+        let response = self.answer(request, call).await;
+        Some(match large_body {
+            Some(body) => ok_response(flow_control.queue_body(body)),
+            None => from_method_response(flow_control.queue(id, response)),
+        })
     }
 
     /// Counts and times a request. `call` runs its method, if that is known.

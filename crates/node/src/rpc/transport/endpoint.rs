@@ -177,7 +177,7 @@ impl Endpoint {
                 && let Some(response) =
                     http.calls.0.answer_single(request.body(), &flow_control).await
             {
-                return Ok(from_method_response(response));
+                return Ok(response);
             }
             if !body::has_supported_ids(request.body()) {
                 return Ok(HttpRejection::UnsupportedId.response());

@@ -174,6 +174,12 @@ impl FlowControl {
         response
     }
 
+    /// Counts the body of a successful response until it is sent.
+    pub(super) fn queue_body(&self, body: String) -> String {
+        self.0.unsent.lock().force(body.len());
+        body
+    }
+
     /// Counts notifications of `bytes` until they are sent, if they fit.
     pub(in crate::rpc) fn try_queue(&self, bytes: usize) -> bool {
         bytes == 0 || self.0.unsent.lock().grow_message(bytes)
