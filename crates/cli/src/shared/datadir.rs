@@ -24,8 +24,8 @@ pub(crate) struct DatadirArgs {
     /// Directory of the database [default: $XDG_DATA_HOME/warpline or ~/.local/share/warpline].
     #[arg(long, value_name = "DIR", env = "WARPLINE_DATADIR")]
     datadir: Option<PathBuf>,
-    /// Upper bound on the caches and write buffers of the database and the Raft log, in MiB. The system's file
-    /// cache is not included.
+    /// Upper bound on the caches and write buffers of the database, the JSON-RPC server and the Raft log, in MiB.
+    /// The system's file cache is not included.
     #[arg(long = "db.cache", value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(16..))]
     cache_mib: u32,
     /// Verify the checksums of all files first. This reads the whole database.

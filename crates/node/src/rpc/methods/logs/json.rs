@@ -1,7 +1,7 @@
 //! Writes a list of logs as JSON, byte for byte as serde does.
 //!
-//! Nearly all of a log is hexadecimal digits. serde would search each digit for a character to escape, which takes
-//! longer than everything else in a search of cached blocks.
+//! Nearly all of a log is hexadecimal digits. serde would search each digit for a character to escape, and pass
+//! each name and value to the writer on its own.
 
 use std::io;
 
