@@ -40,6 +40,19 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
         Self { inner: evm.into_inner().with_precompiles(precompiles) }
     }
 
+    /// This EVM over another database. It gets its environment `env` again, because an inspector may have changed it.
+    pub(crate) fn restarted(mut self, db: CallDb<'d>, env: &EvmEnv) -> Self {
+        self.inner.ctx.block.clone_from(&env.block_env);
+        self.inner.ctx.cfg.clone_from(&env.cfg_env);
+        self.inner.ctx.journaled_state.database = db;
+        self
+    }
+
+    /// This EVM with another inspector.
+    pub(crate) fn with_inspector<J>(self, inspector: J) -> CallEvm<'d, J> {
+        CallEvm { inner: self.inner.with_inspector(inspector) }
+    }
+
     /// Executes a call, and commits nothing.
     pub(crate) fn call(
         &mut self,

@@ -22,13 +22,17 @@ mod tracer;
 mod tracers;
 mod words;
 
-use std::time::Instant;
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Instant,
+};
 
 use alloy_evm::{Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
 use parking_lot::Mutex;
 use revm::{
     Inspector,
     context::{BlockEnv, TxEnv, result::ResultAndState},
+    inspector::NoOpInspector,
 };
 use warpline_engine::{
     BlockVm, Cancellation, ChargedVm, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError,
@@ -146,19 +150,33 @@ where
             Some(*sum)
         });
         let earlier_logs: Vec<_> = std::iter::once(0).chain(sums).collect();
-        engine.for_each(engine.threads(), count, |index| {
-            if failure.lock().is_some() {
-                return;
+        let sources: Vec<_> = (0..count).map(|index| erased(states.before(index))).collect();
+        let sources: Vec<_> = sources.iter().map(|source| source as &DynSource<'_>).collect();
+        let next = AtomicUsize::new(0);
+        let work = || {
+            // A worker keeps its EVM, with the memory of its frames and the hashes that the transactions share.
+            let mut kept: Option<CallEvm<'_, NoOpInspector>> = None;
+            while failure.lock().is_none() {
+                // Relaxed: the workers share only the index.
+                let index = next.fetch_add(1, Relaxed);
+                let Some(source) = sources.get(index) else { break };
+                let db = CallDb::new(engine, source, rules, options.early_end());
+                let evm = match kept.take() {
+                    Some(evm) => evm.restarted(db, env),
+                    None => block_evm(engine.vm(), db, env),
+                };
+                let inspector = make(index, earlier_logs.get(index).copied().unwrap_or(0));
+                let (result, evm) =
+                    inspect(engine.vm(), evm, env, (block, index), inspector, inspection, &done)?;
+                *results[index].lock() = Some(result);
+                kept = Some(evm);
             }
-            let before = erased(states.before(index));
-            let before: &DynSource<'_> = &before;
-            let db = CallDb::new(engine, &before, rules, options.early_end());
-            let inspector = make(index, earlier_logs.get(index).copied().unwrap_or(0));
-            match inspect(engine.vm(), db, env, (block, index), inspector, inspection, &done) {
-                Ok(result) => *results[index].lock() = Some(result),
-                Err(error) => {
-                    failure.lock().get_or_insert(error);
-                }
+            Ok(())
+        };
+        let width = engine.threads().min(count);
+        engine.for_each(width, width, |_| {
+            if let Err(error) = work() {
+                failure.lock().get_or_insert(error);
             }
         });
         if let Some(error) = failure.into_inner() {
@@ -202,37 +220,44 @@ fn execute_prefix<'d, V: BlockVm>(
     Ok((evm.into_db(), logs))
 }
 
-/// Executes a transaction on `db` with `inspector`.
+/// An EVM over `db` for the transactions of a block with the environment `env`.
+fn block_evm<'d, V: ChargedVm>(vm: &V, db: CallDb<'d>, env: &EvmEnv) -> CallEvm<'d, NoOpInspector> {
+    let factory = &vm.base_factory(env);
+    let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec, &env.block_env);
+    CallEvm::new(factory, db, env.clone(), NoOpInspector {}, precompiles)
+}
+
+/// Executes a transaction in `evm` with `inspector`. Returns the EVM for another transaction.
 fn inspect<'d, V: ChargedVm, I, T>(
     vm: &V,
-    db: CallDb<'d>,
+    evm: CallEvm<'d, NoOpInspector>,
     env: &EvmEnv,
     (block, index): (&RecoveredBlock<V::Transaction>, usize),
-    inspector: I,
+    mut inspector: I,
     inspection: Inspection,
     done: impl FnOnce(Inspected<'_, '_, I>) -> T,
-) -> Result<T, ExecutionError<SourceError>>
+) -> Result<(T, CallEvm<'d, NoOpInspector>), ExecutionError<SourceError>>
 where
     I: Inspector<EthEvmContext<CallDb<'d>>>,
 {
-    let factory = &vm.base_factory(env);
-    let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec, &env.block_env);
-    let mut evm = CallEvm::new(factory, db, env.clone(), inspector, precompiles);
+    let mut inspected = evm.with_inspector(&mut inspector);
     let (tx, charges) = vm.charged_at(env, block, index);
-    let result = evm.transact(tx.clone(), charges, inspection);
-    let (mut db, inspector) = evm.into_parts();
+    let result = inspected.transact(tx.clone(), charges, inspection);
+    let mut evm = inspected.with_inspector(NoOpInspector {});
+    let db = evm.parts().0;
     let result = match result {
         Ok(result) => result,
         Err(error) => {
-            return Err(match unfinished(&mut db) {
+            return Err(match unfinished(db) {
                 Some(error) => error,
                 None => refusal(index, error)?.into(),
             });
         }
     };
-    let (block, before) = (&env.block_env, StateBefore::new(&mut db));
+    let block = &env.block_env;
+    let before = StateBefore::new(db);
     let done = done(Inspected { index, inspector, tx: &tx, block, result: &result, before });
-    unfinished(&mut db).map_or(Ok(done), Err)
+    unfinished(db).map_or(Ok((done, evm)), Err)
 }
 
 /// The reason why an execution on `db` stopped early, if it did.

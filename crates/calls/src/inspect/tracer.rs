@@ -9,7 +9,7 @@ use warpline_primitives::{RecoveredBlock, StateSource};
 
 use super::{
     HeldTrace, InspectOptions, Inspected, StateBefore, TraceError, TraceMemory, TracerOutput,
-    execute_prefix,
+    block_evm, execute_prefix,
     flat::FlatPlace,
     inspect, inspect_all,
     memory::Counted,
@@ -107,7 +107,8 @@ pub fn trace_transaction<V: ChargedVm, S: StateSource>(
         let precompiles = &precompiles_of(engine, block);
         let done = |inspected: Inspected<'_, '_, _>| finish((block, precompiles), inspected);
         let tracer = tracer(tracing, options.memory, logs);
-        Ok(inspect(vm, db, &env, (block, index), tracer, inspection, done)?)
+        let evm = block_evm(vm, db, &env);
+        Ok(inspect(vm, evm, &env, (block, index), tracer, inspection, done)?.0)
     });
     known(index, traced?)
 }
