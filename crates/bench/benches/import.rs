@@ -78,7 +78,7 @@ fn main() -> Result<(), Failure> {
 
     let folder = env::temp_dir().join(format!("warpline-import-{}", std::process::id()));
     let temporary = TemporaryFolder(folder.clone());
-    let options = DatabaseOptions { cache_bytes, check_integrity: false };
+    let options = DatabaseOptions::with_cache(cache_bytes);
     let genesis = Genesis::from_json(CHAIN.as_bytes())?;
     let start = Instant::now();
     let database = Database::create(&folder, &state_of(&genesis, accounts), options)?;

@@ -115,6 +115,23 @@ impl StoredAccount {
         out
     }
 
+    /// Appends the value that a `stored` account has in the trie, without decoding its numbers.
+    pub(crate) fn write_leaf(mut stored: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError> {
+        let all = alloy_rlp::Header::decode_bytes(&mut stored, true)?;
+        let mut fields = all;
+        raw_item(&mut fields)?;
+        raw_item(&mut fields)?;
+        let numbers = &all[..all.len() - fields.len()];
+        let storage_root = hash_or(&mut fields, EMPTY_ROOT_HASH)?;
+        let code_hash = hash_or(&mut fields, KECCAK_EMPTY)?;
+        let payload_length = numbers.len() + storage_root.length() + code_hash.length();
+        alloy_rlp::Header { list: true, payload_length }.encode(out);
+        out.extend_from_slice(numbers);
+        storage_root.encode(out);
+        code_hash.encode(out);
+        Ok(())
+    }
+
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut rest = bytes;
         let mut fields = alloy_rlp::Header::decode_bytes(&mut rest, true)?;

@@ -25,11 +25,20 @@ pub struct DatabaseOptions {
     pub cache_bytes: usize,
     /// Whether to verify the checksums of all files first. Otherwise, only a read finds damage in its bytes.
     pub check_integrity: bool,
+    /// A long migration calls this with the finished entries and with all entries. They are equal only at its end.
+    pub on_migration: fn(u64, u64),
+}
+
+impl DatabaseOptions {
+    /// The default options, with other [`cache_bytes`](Self::cache_bytes).
+    pub const fn with_cache(cache_bytes: usize) -> Self {
+        Self { cache_bytes, check_integrity: false, on_migration: |_, _| {} }
+    }
 }
 
 impl Default for DatabaseOptions {
     fn default() -> Self {
-        Self { cache_bytes: 1 << 30, check_integrity: false }
+        Self::with_cache(1 << 30)
     }
 }
 
@@ -97,7 +106,12 @@ impl Database {
     /// [`StorageError::Open`] or [`StorageError::Io`] if a file is damaged or cannot be read. After
     /// [`StorageError::Migration`], the next call repeats the migration.
     pub fn open(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
-        Self::open_tables(directory, options)?.recover()
+        let database = Self::open_tables(directory, options)?;
+        let found = database.schema()?;
+        let database = database.recover()?;
+        migrate::to_pages(&database, options.on_migration)
+            .map_err(|cause| migrate::interrupted(database.path(), found, cause))?;
+        Ok(database)
     }
 
     /// Opens a new copy of a database to verify its blocks and state. A folder of an older schema keeps that schema, so
@@ -124,7 +138,7 @@ impl Database {
     }
 
     fn open_tables(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
-        let DatabaseOptions { cache_bytes, check_integrity } = options;
+        let DatabaseOptions { cache_bytes, check_integrity, .. } = options;
         let found = directory::version(directory, check_integrity)?;
         if found < FOLDER_SCHEMA {
             migrate::into_folder(directory, found, cache_bytes)?;
@@ -165,7 +179,7 @@ impl Database {
         }
         if found < SCHEMA_VERSION {
             tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the database");
-            migrate::to_newest(&mut writer)
+            migrate::to_newest(&mut writer, found)
                 .and_then(|()| writer.commit(Durability::Durable))
                 .map_err(|cause| migrate::interrupted(self.path(), found, cause))?;
         } else if lost_until.is_some() {

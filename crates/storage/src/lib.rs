@@ -6,12 +6,12 @@
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
 //!
-//! This crate knows no execution, and only its migrations know consensus rules. It stores one flat state by hashed keys,
+//! This crate knows no execution, and only its migrations know consensus rules. It stores one state by hashed keys,
 //! and the previous value of each change (`docs/design/storage.md#state-and-history`).
 //!
 //! | Modules | Task |
 //! |---|---|
-//! | `store` | the key-value store: write batches, segment files, the write-ahead log, and the compaction of the LSM tree (`docs/design/storage.md#segment-files-and-one-lsm-tree`) |
+//! | `store` | the key-value store: write batches, segment files, pages, the write-ahead log, and the compaction of the LSM tree (`docs/design/storage.md#segment-files-and-one-lsm-tree`) |
 //! | `tables`, `codec`, `packed`, `frame` | keys, encodings and compression |
 //! | `view`, `block`, `state`, `nodes`, `past` | reads of blocks, states and tries |
 //! | `write` | appends, reverts, pruning, and the import of a state snapshot |
@@ -70,6 +70,7 @@ pub use genesis::GenesisBlock;
 pub use log::LogRecord;
 pub use logs::{LogQuery, LogSearch};
 pub use migrate::rules::chain_config_of_schema_7;
+pub use past::RebuiltTries;
 pub use senders::{is_impersonated, with_sender};
 pub use state::StateView;
 pub use tables::SCHEMA_VERSION;

@@ -4,8 +4,10 @@
 //! |---|---|
 //! | 1 to 4 | [`one_file`] copies all tables from a redb file into a folder |
 //! | 5 to 7 | [`rules`] rewrites the stored genesis file. The tables of 5 and 6 are valid as they are |
+//! | 5 to 8 | [`to_pages`] rewrites the accounts, slots and trie nodes of a folder as pages |
 //!
-//! Each step commits together with its version. So a crash leaves one whole schema, and the next start continues.
+//! Each step commits together with its version. So a crash leaves one whole schema, and the next start continues. The
+//! pages take many commits, so they come after the version, which keeps older releases from changing their source.
 
 pub(crate) mod one_file;
 pub(crate) mod rules;
@@ -16,10 +18,10 @@ use redb::ReadableDatabase as _;
 use warpline_primitives::{Account, StateSource as _};
 
 use crate::{
-    StorageError, Writer,
+    Database, StorageError, Writer,
     directory::{self, Lock},
-    store::Batch,
-    tables::{FILE_NAME, SCHEMA_VERSION},
+    store::{Batch, Disk, Tables as _},
+    tables::{FILE_NAME, SCHEMA_VERSION, Table},
 };
 
 /// The last schema whose genesis file needs the step [`rules`].
@@ -47,8 +49,29 @@ pub(crate) fn into_folder(
     Ok(())
 }
 
-/// Adds the steps from a folder of an older schema to the newest one to the transaction of `writer`.
-pub(crate) fn to_newest(writer: &mut Writer) -> Result<(), StorageError> {
+/// Adds the steps from a folder of schema `found` to the newest one to the transaction of `writer`.
+pub(crate) fn to_newest(writer: &mut Writer, found: u32) -> Result<(), StorageError> {
+    // A failure at this point leaves a database that the older release still opens.
+    writer.database.disk().map_or(Ok(()), Disk::require_room_for_pages)?;
+    if found <= LAST_WITH_OLD_RULES {
+        rename_rules(writer)?;
+    }
+    // An older release would read the new names as other rules, and would miss the pages. The version locks it out.
+    writer.put_newest_schema()
+}
+
+/// Completes the pages of a database that has the newest version.
+pub(crate) fn to_pages(database: &Database, progress: fn(u64, u64)) -> Result<(), StorageError> {
+    let Some(disk) = database.disk() else { return Ok(()) };
+    let view = database.view()?;
+    let counts = Table::OF_TRIES.into_iter().map(|table| view.tables.count(table));
+    let rows = counts.sum::<Result<u64, _>>()?;
+    // The view would keep the files of the rows on the disk.
+    drop(view);
+    disk.migrate_to_pages(rows, progress)
+}
+
+fn rename_rules(writer: &mut Writer) -> Result<(), StorageError> {
     let view = writer.database.view()?;
     let state = view.state();
     // No transaction can replace the code of a system contract. So the members of a cluster get the same answer,
@@ -57,9 +80,7 @@ pub(crate) fn to_newest(writer: &mut Writer) -> Result<(), StorageError> {
         let contract = state.account(address)?.filter(Account::has_code);
         contract.map(|account| state.code(account.code_hash)).transpose()
     })?;
-    writer.put_chain_config(&rules::from_schema_7(&view.chain_config()?, has_own_contracts))?;
-    // An older release would read the new names as other rules. The version locks it out.
-    writer.put_newest_schema()
+    writer.put_chain_config(&rules::from_schema_7(&view.chain_config()?, has_own_contracts))
 }
 
 /// The error for a migration of the database at `path` that has failed.

@@ -1,7 +1,7 @@
 //! Trie nodes: current ones, old ones, and those that are not stored.
 //!
 //! The database stores branches and extensions with more than [`MAX_UNSTORED_LEAVES`] leaves below them. Others
-//! are made from their accounts or slots, which are adjacent in the tables. Most changed nodes of a
+//! are made from their accounts or slots, which share a page. Most changed nodes of a
 //! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
 //! nodes with few leaves. Each stays valid, and is removed when it loses a leaf.
 //!
@@ -18,19 +18,16 @@
 //! version that contains it, or else from the current node.
 
 use alloy_primitives::{B256, Bytes, bytes::BufMut};
-use alloy_rlp::{EMPTY_STRING_CODE, Header};
+use alloy_rlp::{EMPTY_STRING_CODE, Encodable as _, Header};
 use alloy_trie::Nibbles;
-use warpline_trie::{
-    NodeSource, NodeSourceError, StoredNode, TrieKey, account_leaf, node_above, storage_leaf,
-};
+use warpline_trie::{Leaves, NodeSource, NodeSourceError, StoredNode, TrieKey};
 
 use crate::{
-    StateView, StorageError,
+    StateView, StorageError, StoredAccount,
     codec::{DecodeError, raw_item},
     read_costs,
-    state::{decode_account, decode_slot},
-    store::{Snapshot, Tables as _},
-    tables::{Table, history_key, node_key},
+    store::Tables as _,
+    tables::{Table, history_key, leaf_keys, node_key, trailing_hash},
 };
 
 /// Largest number of leaves below a node that is not stored. Making such a node takes a hash for each
@@ -41,9 +38,6 @@ pub(crate) const MAX_UNSTORED_LEAVES: usize = 32;
 const FULL: u8 = 0;
 /// The first byte of a version that has only the changed children of a branch.
 const DELTA: u8 = 1;
-
-/// A hashed key with the value of its leaf.
-type Leaf = (B256, Box<[u8]>);
 
 /// The RLP items of a branch's children.
 type Children<'a> = [&'a [u8]; 16];
@@ -200,34 +194,72 @@ impl StateView {
         trie: TrieKey,
         path: &Nibbles,
     ) -> Result<Option<Bytes>, StorageError> {
-        Ok(node_above(path.len(), self.leaves_below(trie, path)?))
+        Ok(self.scan_leaves(trie, path)?.into_node(path.len()))
     }
 
-    /// The accounts or slots below `path`, as leaves. Call it only for a node that is not stored: more than
-    /// `MAX_UNSTORED_LEAVES` leaves mean that a stored node is missing.
-    fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
-        let mut leaves = Vec::with_capacity(MAX_UNSTORED_LEAVES);
-        let mut scan = || {
-            self.for_each_leaf(trie, path, |key, value| {
-                if leaves.len() == MAX_UNSTORED_LEAVES {
-                    return Err(StorageError::missing("nodes", &node_key(trie, path)));
-                }
-                let leaf = match trie {
-                    TrieKey::Accounts => decode_account(key, value)
-                        .map(|it| account_leaf(&it.account, it.storage_root))?,
-                    TrieKey::Storage(_) => storage_leaf(decode_slot(key, value)?),
-                };
-                leaves.push((key, leaf));
-                Ok(())
-            })
+    /// The node at `path`, or the leaves below it if it is not stored.
+    fn node_or_leaves(&self, trie: TrieKey, path: &Nibbles) -> Result<StoredNode, StorageError> {
+        self.check_deadline()?;
+        // The leaves of a stored node fill several pages, which the index shows without a read.
+        let leaves = match self.leaves_in_one_page(trie, path)? {
+            Some(leaves) => leaves,
+            None => match self.stored_node(trie, path)? {
+                Some(rlp) => return Ok(StoredNode::Rlp(rlp.into())),
+                None => self.scan_leaves(trie, path)?,
+            },
         };
-        match self.view().tables {
-            Snapshot::Disk(_) => read_costs::timed(scan)?,
-            Snapshot::Memory(_) => scan()?,
+        read_costs::count_leaves(leaves.len());
+        Ok(StoredNode::Leaves(leaves))
+    }
+
+    /// The accounts or slots below `path`, if one page has them all. The execution has just read that page.
+    fn leaves_in_one_page(
+        &self,
+        trie: TrieKey,
+        path: &Nibbles,
+    ) -> Result<Option<Leaves>, StorageError> {
+        if !self.is_head() {
+            return Ok(None);
         }
-        read_costs::count_scan(leaves.len());
+        let (table, first, last) = leaf_keys(trie, path);
+        let mut leaves = None;
+        let is_in_one_page =
+            self.view().tables.visit_in_one_page(table, [&first, &last], |key, value| {
+                push_leaf(leaves.get_or_insert_default(), trie, trailing_hash(key), value)
+            })?;
+        Ok(leaves.filter(|leaves| is_in_one_page && leaves.len() <= MAX_UNSTORED_LEAVES))
+    }
+
+    /// Searches the accounts or slots below `path`. Call it only for a node that is not stored: more than
+    /// `MAX_UNSTORED_LEAVES` leaves mean that a stored node is missing.
+    fn scan_leaves(&self, trie: TrieKey, path: &Nibbles) -> Result<Leaves, StorageError> {
+        let mut leaves = Leaves::default();
+        self.for_each_leaf(trie, path, |key, value| {
+            if leaves.len() == MAX_UNSTORED_LEAVES {
+                return Err(StorageError::missing("nodes", &node_key(trie, path)));
+            }
+            push_leaf(&mut leaves, trie, key, value)
+        })?;
+        read_costs::count_scan();
         Ok(leaves)
     }
+}
+
+/// Adds a `stored` account or slot in the encoding of its trie.
+fn push_leaf(
+    leaves: &mut Leaves,
+    trie: TrieKey,
+    key: B256,
+    stored: &[u8],
+) -> Result<(), StorageError> {
+    leaves.push(key, |leaf| match trie {
+        TrieKey::Accounts => StoredAccount::write_leaf(stored, leaf)
+            .map_err(|error| StorageError::damaged("accounts", &key.0, error)),
+        TrieKey::Storage(_) => {
+            stored.encode(leaf);
+            Ok(())
+        }
+    })
 }
 
 impl NodeSource for StateView {
@@ -237,11 +269,7 @@ impl NodeSource for StateView {
         path: &Nibbles,
         _hash: B256,
     ) -> Result<Option<Bytes>, NodeSourceError> {
-        let node = self.stored_node(trie, path).and_then(|node| match node {
-            None => self.node_above(trie, path),
-            Some(node) => Ok(Some(node.into())),
-        });
-        node.map_err(NodeSourceError::new)
+        Ok(self.node_or_leaves(trie, path).map_err(NodeSourceError::new)?.into_rlp(path.len()))
     }
 
     fn stored(
@@ -250,22 +278,6 @@ impl NodeSource for StateView {
         path: &Nibbles,
         _hash: B256,
     ) -> Result<Option<StoredNode>, NodeSourceError> {
-        let node = self.stored_node(trie, path).and_then(|node| match node {
-            None => self.leaves_below(trie, path).map(StoredNode::Leaves),
-            Some(node) => Ok(StoredNode::Rlp(node.into())),
-        });
-        node.map(Some).map_err(NodeSourceError::new)
-    }
-
-    fn leaf(&self, trie: TrieKey, key: B256) -> Option<Box<[u8]>> {
-        match trie {
-            TrieKey::Accounts => {
-                let stored = self.hashed_account(key).ok()??;
-                Some(account_leaf(&stored.account, stored.storage_root))
-            }
-            TrieKey::Storage(account) => {
-                self.hashed_slot(account, key).ok().filter(|it| !it.is_zero()).map(storage_leaf)
-            }
-        }
+        self.node_or_leaves(trie, path).map(Some).map_err(NodeSourceError::new)
     }
 }

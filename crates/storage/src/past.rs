@@ -34,22 +34,62 @@ use crate::{
 pub(crate) struct HistoricalTries {
     /// The first later state whose tries are stored.
     later: StateView,
-    /// The accounts and slots that have changed since, by their hashes.
-    changed: BTreeMap<B256, BTreeSet<B256>>,
-    /// The nodes that differ, for each trie that was read.
-    nodes: Mutex<HashMap<TrieKey, Arc<NodeUpdates>>>,
+    changed: Arc<ChangedKeys>,
+    nodes: Mutex<ChangedNodes>,
+}
+
+/// The accounts and slots that differ between two states, by their hashes.
+type ChangedKeys = BTreeMap<B256, BTreeSet<B256>>;
+/// The nodes that differ, for each trie that was read.
+type ChangedNodes = HashMap<TrieKey, Arc<NodeUpdates>>;
+
+/// The work of undoing later blocks, which one [`StateView`] of an old block can pass to the next. It holds no file open.
+#[derive(Clone, Debug)]
+pub struct RebuiltTries {
+    /// The roots of the old state, and of the stored one from which it differs.
+    roots: [B256; 2],
+    changed: Arc<ChangedKeys>,
+    nodes: ChangedNodes,
+}
+
+impl RebuiltTries {
+    /// Whether `self` adds nothing to `other`.
+    pub fn is_within(&self, other: &Self) -> bool {
+        self.roots == other.roots && self.nodes.keys().all(|trie| other.nodes.contains_key(trie))
+    }
+
+    /// The approximate size in memory. This visits each node.
+    pub fn heap_bytes(&self) -> usize {
+        /// A key in a B-tree, or a node without its RLP.
+        const ENTRY_BYTES: usize = 96;
+        let keys = self.changed.values().map(|slots| ENTRY_BYTES * (1 + slots.len()));
+        let nodes = self.nodes.values().map(|nodes| {
+            let written = nodes.written.iter().map(|(_, rlp)| ENTRY_BYTES + rlp.len());
+            written.sum::<usize>() + ENTRY_BYTES * (1 + nodes.removed.len())
+        });
+        keys.chain(nodes).sum()
+    }
 }
 
 impl HistoricalTries {
-    /// Returns `None` if the database stores the tries of `state`.
-    pub(crate) fn of(state: &StateView) -> Result<Option<Self>, StorageError> {
+    /// Returns `None` if the database stores the tries of `state`. `earlier` is the work of another view of that state.
+    pub(crate) fn of(
+        state: &StateView,
+        earlier: Option<&RebuiltTries>,
+    ) -> Result<Option<Self>, StorageError> {
         let (view, number) = (state.view(), state.number());
         let mut groups = view.tables.range(Table::Tries, &(number + 1).to_be_bytes(), MAX_KEY);
         let last = match groups.next().transpose()? {
             Some((last, first)) if block_number_of(&first) <= number => block_number_of(&last),
             _ => return Ok(None),
         };
-        let mut changed: BTreeMap<B256, BTreeSet<B256>> = BTreeMap::new();
+        let later = state.at(last)?;
+        // A reorganisation can have given the group another last block.
+        if let Some(earlier) = earlier.filter(|tries| tries.roots == [state.root(), later.root()]) {
+            let RebuiltTries { changed, nodes, .. } = earlier.clone();
+            return Ok(Some(Self { later, changed, nodes: nodes.into() }));
+        }
+        let mut changed = ChangedKeys::new();
         for block in number + 1..=last {
             state.check_deadline()?;
             let changes = view.change_set(block)?;
@@ -61,7 +101,13 @@ impl HistoricalTries {
                 changed.entry(account).or_default().extend(slots);
             }
         }
-        Ok(Some(Self { later: state.at(last)?, changed, nodes: Mutex::default() }))
+        Ok(Some(Self { later, changed: changed.into(), nodes: Mutex::default() }))
+    }
+
+    /// The work so far. `state` must be the state that was passed to [`of`](Self::of).
+    pub(crate) fn rebuilt(&self, state: &StateView) -> RebuiltTries {
+        let roots = [state.root(), self.later.root()];
+        RebuiltTries { roots, changed: Arc::clone(&self.changed), nodes: self.nodes.lock().clone() }
     }
 
     /// Returns the branch or extension at `path`; `None` if the caller must rebuild it from its leaves. `state` must be

@@ -22,7 +22,7 @@ static SCANS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 /// Reads of accounts, slots and trie nodes from a database on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReadCosts {
-    /// The reads that the cache of rows has not answered.
+    /// The reads that the cache of pages has not answered.
     pub uncached: u64,
     /// Those of them that have probably waited for the disk.
     pub slow: u64,
@@ -36,7 +36,7 @@ impl ReadCosts {
         COSTS.take()
     }
 
-    /// The range scans for trie nodes in this process, and the leaves that they have found.
+    /// The range scans for trie nodes in this process, and all leaves from which tries have rebuilt nodes.
     pub fn trie_scans() -> [u64; 2] {
         SCANS.each_ref().map(|count| count.load(Relaxed))
     }
@@ -63,8 +63,11 @@ pub(crate) fn timed<T>(read: impl FnOnce() -> T) -> T {
     result
 }
 
-pub(crate) fn count_scan(leaves: usize) {
+pub(crate) fn count_scan() {
     SCANS[0].fetch_add(1, Relaxed);
+}
+
+pub(crate) fn count_leaves(leaves: usize) {
     SCANS[1].fetch_add(leaves as u64, Relaxed);
 }
 

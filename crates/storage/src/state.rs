@@ -18,7 +18,7 @@ use warpline_trie::{StateTrie, TrieKey};
 use crate::{
     StorageError, View,
     codec::{self, StoredAccount},
-    past::HistoricalTries,
+    past::{HistoricalTries, RebuiltTries},
     store::{Cursor, Tables as _, Value},
     tables::{Table, block_number_of, history_key, leaf_keys, slot_key, trailing_hash},
 };
@@ -34,12 +34,21 @@ pub struct StateView {
     deadline: Option<Instant>,
     /// The lazily computed result of [`past`](Self::past).
     past: Arc<OnceLock<Option<HistoricalTries>>>,
+    earlier_work: Option<Arc<RebuiltTries>>,
 }
 
 impl StateView {
     pub(crate) fn new(view: Arc<View>, number: u64, root: B256) -> Self {
         let is_head = view.head().header.number == number;
-        Self { view, number, root, is_head, deadline: None, past: Arc::default() }
+        Self {
+            view,
+            number,
+            root,
+            is_head,
+            deadline: None,
+            past: Arc::default(),
+            earlier_work: None,
+        }
     }
 
     /// Sets a deadline, after which a long search fails with [`StorageError::TimedOut`].
@@ -50,6 +59,17 @@ impl StateView {
     pub const fn until(mut self, deadline: Instant) -> Self {
         self.deadline = Some(deadline);
         self
+    }
+
+    /// Continues from the [`rebuilt_tries`](Self::rebuilt_tries) of another view, if they fit this state.
+    #[must_use]
+    pub fn continuing(self, earlier_work: Option<Arc<RebuiltTries>>) -> Self {
+        Self { earlier_work, ..self }
+    }
+
+    /// The old tries that this state and its clones have rebuilt so far. `None` if they have needed only stored ones.
+    pub fn rebuilt_tries(&self) -> Option<RebuiltTries> {
+        Some(self.past.get()?.as_ref()?.rebuilt(self))
     }
 
     pub(crate) fn check_deadline(&self) -> Result<(), StorageError> {
@@ -95,7 +115,7 @@ impl StateView {
             return Ok(None);
         }
         if self.past.get().is_none() {
-            let past = HistoricalTries::of(self)?;
+            let past = HistoricalTries::of(self, self.earlier_work.as_deref())?;
             // If another thread was faster, its result is the same.
             let _ = self.past.set(past);
         }
@@ -141,7 +161,7 @@ impl StateView {
             }
             Ok(None)
         };
-        let mut changed = next_changed(first.clone())?;
+        let mut changed = next_changed(first.to_vec())?;
         loop {
             self.check_deadline()?;
             let current_key = entry.as_ref().map(|(key, _)| &**key);

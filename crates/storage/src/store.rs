@@ -5,7 +5,7 @@
 //!                  or Memory   everything in redb
 //! ```
 //!
-//! The tree points to the [records](self::record) in the [segment files](self::segments).
+//! The tree keeps the state in [pages](self::pages). It points to the [records](self::record) in the [segment files](self::segments).
 
 mod batch;
 mod compaction;
@@ -19,8 +19,9 @@ mod manifest;
 mod memory;
 mod memtable;
 mod merge;
+mod migrate;
+mod pages;
 mod record;
-mod row_cache;
 mod rows;
 mod runs;
 pub(crate) mod salvage;
@@ -29,7 +30,10 @@ mod sorted_file;
 mod spill;
 mod tree;
 
-use std::{ops::Deref, sync::Arc};
+use std::{
+    ops::{Deref, Range},
+    sync::Arc,
+};
 
 use lsm_tree::Slice;
 use parking_lot::{Condvar, Mutex};
@@ -54,7 +58,9 @@ pub(crate) enum Value {
     Shared(Slice),
     /// A key of the LSM tree, whose first byte is its table.
     Prefixed(Slice),
-    Page(redb::AccessGuard<'static, &'static [u8]>),
+    /// A part of a [page](pages::Page).
+    InPage(Arc<[u8]>, Range<usize>),
+    Redb(redb::AccessGuard<'static, &'static [u8]>),
 }
 
 impl Deref for Value {
@@ -64,7 +70,8 @@ impl Deref for Value {
         match self {
             Self::Shared(bytes) => bytes,
             Self::Prefixed(bytes) => &bytes[1..],
-            Self::Page(guard) => guard.value(),
+            Self::InPage(page, part) => &page[part.clone()],
+            Self::Redb(guard) => guard.value(),
         }
     }
 }
@@ -118,6 +125,19 @@ impl Snapshot {
             Self::Memory(it) => it.range(table, first, last),
             Self::Disk(it) => it.tree.range(table, first, last),
         }
+    }
+
+    /// If a single [page](pages::Page) has all keys from the first of `bounds` to the second, passes these rows to
+    /// `visit`. Otherwise, this reads nothing, and returns `false`.
+    pub(crate) fn visit_in_one_page(
+        &self,
+        table: Table,
+        bounds: [&[u8]; 2],
+        visit: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
+    ) -> Result<bool, StorageError> {
+        let Self::Disk(disk) = self else { return Ok(false) };
+        let pages = disk.tree.pages_of(table);
+        pages.map_or(Ok(false), |pages| pages.visit_in_one_page(table, bounds, visit))
     }
 
     /// The first value in a range of history entries, whose keys differ only in their block number.

@@ -1,7 +1,7 @@
 //! The tables and their keys.
 //!
 //! The keys of accounts and slots are hashes, like in the tries. So all leaves below a trie node
-//! are adjacent, and a range query finds them.
+//! are adjacent.
 //!
 //! ```text
 //! current value    value before a block                  keys changed by a block
@@ -17,10 +17,11 @@
 //! For the records in the tables, see `store/record.rs`.
 
 use alloy_primitives::{Address, B256};
+use smallvec::SmallVec;
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 8;
+pub const SCHEMA_VERSION: u32 = 9;
 /// The first schema whose tables are in [`FOLDER_NAME`]. The file [`FILE_NAME`] keeps this version
 /// under later schemas too.
 pub(crate) const FOLDER_SCHEMA: u32 = 5;
@@ -134,6 +135,9 @@ impl Table {
         ]
     };
 
+    /// The tables with the leaves and the nodes of the tries. On a disk, they consist of pages.
+    pub(crate) const OF_TRIES: [Self; 3] = [Self::Accounts, Self::Slots, Self::Nodes];
+
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Internal => "own",
@@ -211,15 +215,18 @@ pub(crate) fn trailing_hash(key: &[u8]) -> B256 {
 }
 
 /// Returns the table and the first and last key of the leaves below `path`.
-pub(crate) fn leaf_keys(trie: TrieKey, path: &Nibbles) -> (Table, Vec<u8>, Vec<u8>) {
+pub(crate) fn leaf_keys(trie: TrieKey, path: &Nibbles) -> (Table, LeafKey, LeafKey) {
     let (first, last) = bounds(path);
     match trie {
-        TrieKey::Accounts => (Table::Accounts, first.to_vec(), last.to_vec()),
+        TrieKey::Accounts => (Table::Accounts, first.as_slice().into(), last.as_slice().into()),
         TrieKey::Storage(it) => {
             (Table::Slots, slot_key(it, first).into(), slot_key(it, last).into())
         }
     }
 }
+
+/// The key of an account or of a slot.
+pub(crate) type LeafKey = SmallVec<[u8; 64]>;
 
 /// Returns the smallest and the largest key that start with `path`.
 pub(crate) fn bounds(path: &Nibbles) -> (B256, B256) {

@@ -138,6 +138,24 @@ impl Batch {
         self.end_node(start, 0)
     }
 
+    /// As [`leaf`](Self::leaf), for the part of a hashed `key` from `depth` on.
+    pub(crate) fn leaf_of_key(&mut self, key: &B256, depth: usize, value: &[u8]) -> usize {
+        // The first byte of a leaf's path says whether its length is odd, and then has the first nibble.
+        const EVEN: u8 = 0x20;
+        const ODD: u8 = 0x30;
+        let start = self.bytes.len();
+        let mut buffer = [0; 33];
+        buffer[1..].copy_from_slice(&key.0);
+        let path = &mut buffer[depth.div_ceil(2)..];
+        path[0] = if depth.is_multiple_of(2) { EVEN } else { ODD | path[0] & 0xf };
+        let path: &[u8] = path;
+        Header { list: true, payload_length: path.length() + value.length() }
+            .encode(&mut self.bytes);
+        path.encode(&mut self.bytes);
+        value.encode(&mut self.bytes);
+        self.end_node(start, 0)
+    }
+
     /// Adds an extension, and returns its index.
     pub(crate) fn extension(&mut self, path: &Nibbles, child: Child<'_>) -> usize {
         let start = self.bytes.len();

@@ -1,9 +1,9 @@
-//! The values of leaves, and work on single tries for databases that store accounts and slots in flat
-//! tables.
+//! The values of leaves, and work on single tries for databases that store accounts and slots by their
+//! hashed keys.
 
 use std::sync::Arc;
 
-use alloy_primitives::{B256, Bytes, U256};
+use alloy_primitives::{B256, U256};
 use alloy_rlp::Decodable;
 use alloy_trie::{Nibbles, TrieAccount};
 use warpline_primitives::Account;
@@ -11,32 +11,11 @@ use warpline_primitives::Account;
 use crate::{
     NodeSource, NodeUpdates, TrieError, TrieId, TrieKey,
     commit::Uncommitted,
-    hash::encode_together,
     node::Link,
     source::Source,
-    update::{self, Change, Effect},
+    update::{Change, Effect},
     walk::Walk,
 };
-
-/// The length of a branch with 16 hashes, in bytes.
-const MAX_BRANCH_LEN: usize = 3 + 16 * 33 + 1;
-
-/// The RLP of the node above some leaves. Returns `None` without leaves.
-///
-/// The leaves are all those of a subtree, each with its hashed key. Their values come from
-/// [`account_leaf`] or [`storage_leaf`]. `depth` is the length of the node's path in nibbles. For a
-/// single leaf, the node is the leaf itself.
-pub fn node_above(
-    depth: usize,
-    leaves: impl IntoIterator<Item = (B256, Box<[u8]>)>,
-) -> Option<Bytes> {
-    let mut node = update::build(leaves.into_iter().collect(), depth);
-    encode_together(node.unencoded_children());
-    let Link::Node(top) = node else { return None };
-    let mut rlp = Vec::with_capacity(MAX_BRANCH_LEN);
-    top.node.encode(&mut rlp);
-    Some(rlp.into())
-}
 
 /// Changes some leaves of a stored trie. Returns the new root, and the nodes that differ.
 ///

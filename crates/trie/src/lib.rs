@@ -69,8 +69,8 @@
 //! - **Memory:** nodes stay in memory until [`StateTrie::shrink`] replaces those farthest from the
 //!   roots by their hashes.
 //!
-//! A database stores only branches and extensions. It builds leaves from its flat tables, so no value
-//! is stored twice.
+//! A database stores only branches and extensions. It builds leaves from its accounts and slots, so no
+//! value is stored twice. The trie hashes such leaves in place (`subtree.rs`).
 
 #![warn(missing_docs)]
 
@@ -88,6 +88,7 @@ mod proof;
 mod record;
 mod source;
 mod state;
+mod subtree;
 mod update;
 mod walk;
 mod witness;
@@ -95,7 +96,7 @@ mod witness;
 pub use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 pub use commit::{NodeUpdates, StorageUpdates, TrieUpdates};
 pub use error::{DamagedNode, TrieError, TrieId};
-pub use leaf::{account_leaf, change_leaves, node_above, storage_leaf};
+pub use leaf::{account_leaf, change_leaves, storage_leaf};
 #[doc(hidden)]
 pub use load::{ReadMode, Readers};
 pub use memory_tables::MemoryTables;
@@ -104,3 +105,4 @@ pub use proof::{AccountProof, SlotProof};
 pub use record::Recorder;
 pub use source::{NodeSource, NodeSourceError, StoredNode, TrieKey};
 pub use state::{AccountLeaf, StateTrie};
+pub use subtree::Leaves;

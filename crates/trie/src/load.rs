@@ -141,7 +141,6 @@ impl<'a> Frontier<'a> {
                 self.open.push(paths);
                 continue;
             }
-            walk.load_if_leaf(paths.link, &keys[0], depth);
             let Link::Hash(hash) = *paths.link else { continue };
             match walk.source.read((walk.trie, walk.key), keys[0].slice(..depth), hash) {
                 Ok(node) => {

@@ -11,7 +11,7 @@ use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 use warpline_primitives::{Account, StateDiff};
 
 use crate::{
-    NodeSource, NodeSourceError, TrieKey, TrieUpdates, account_leaf, node_above, state::hash_slot,
+    Leaves, NodeSource, NodeSourceError, TrieKey, TrieUpdates, account_leaf, state::hash_slot,
     storage_leaf,
 };
 
@@ -159,16 +159,19 @@ impl Tables {
         let mut first = B256::ZERO;
         path.pack_to(&mut first[..path.byte_len()]);
         let matches = |key: &B256| Nibbles::unpack(key).starts_with(path);
-        match trie {
+        let (key, value) = match trie {
             TrieKey::Accounts => {
                 let (key, (account, root)) = self.accounts.range(first..).next()?;
-                node_above(path.len(), matches(key).then(|| (*key, account_leaf(account, *root))))
+                (key, account_leaf(account, *root))
             }
             TrieKey::Storage(owner) => {
-                let ((other, key), value) = self.slots.range((owner, first)..).next()?;
-                let found = *other == owner && matches(key);
-                node_above(path.len(), found.then(|| (*key, storage_leaf(*value))))
+                let mut slots = self.slots.range((owner, first)..=(owner, B256::repeat_byte(0xff)));
+                let ((_, key), value) = slots.next()?;
+                (key, storage_leaf(*value))
             }
-        }
+        };
+        let mut leaves = Leaves::default();
+        leaves.push(*key, |out| out.extend_from_slice(&value));
+        matches(key).then_some(leaves)?.into_node(path.len())
     }
 }

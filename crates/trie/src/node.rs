@@ -155,8 +155,13 @@ impl From<Node> for Link {
 impl LoadedNode {
     /// A node that the source returned for `hash`.
     pub(crate) fn new(node: Node, hash: &B256) -> Self {
-        let (stored, node) = (!node.is_leaf(), Arc::new(node));
-        Self { node, encoding: Some(Encoding::of_hash(*hash)), changed: false, stored, commit: 0 }
+        Self::clean(node, Encoding::of_hash(*hash))
+    }
+
+    /// A node that equals the one in the source.
+    pub(crate) fn clean(node: Node, encoding: Encoding) -> Self {
+        let stored = encoding.hash().is_some() && !node.is_leaf();
+        Self { node: Arc::new(node), encoding: Some(encoding), changed: false, stored, commit: 0 }
     }
 
     /// Records that the node or a node below it has changed.

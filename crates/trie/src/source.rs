@@ -8,15 +8,9 @@ use std::{error::Error, fmt, sync::Arc};
 
 use alloy_primitives::{B256, Bytes};
 use alloy_trie::Nibbles;
-use warpline_crypto::{keccak256, keccak256_each};
+use warpline_crypto::keccak256_each;
 
-use crate::{
-    DamagedNode, TrieError, TrieId,
-    hash::encode_together,
-    node::{Link, Node},
-    update,
-    witness::Nodes,
-};
+use crate::{DamagedNode, Leaves, TrieError, TrieId, node::Node, subtree::Subtree, witness::Nodes};
 
 /// Identifies a trie of a state in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -30,9 +24,9 @@ pub enum TrieKey {
 /// A database of trie nodes.
 ///
 /// The database stores the branches and extensions that [`TrieUpdates`](crate::TrieUpdates) lists.
-/// It does not store leaves: it makes them from its flat tables of accounts and slots. It may also
-/// leave out nodes with few leaves below them. [`node_above`](crate::node_above) makes a node from all
-/// leaves whose keys start with `path`.
+/// It does not store leaves: it makes them from its accounts and slots. It may also
+/// leave out nodes with few leaves below them, and make such a node from all [`Leaves`] whose keys
+/// start with `path`.
 ///
 /// The source must return the nodes of a single state, even if the database has newer ones:
 /// [`StateTrie::set_source`](crate::StateTrie::set_source) says which.
@@ -67,13 +61,6 @@ pub trait NodeSource: fmt::Debug + Send + Sync {
     ) -> Result<Option<StoredNode>, NodeSourceError> {
         Ok(self.node(trie, path, hash)?.map(StoredNode::Rlp))
     }
-
-    /// The value of the leaf with this key, if the source finds it faster than a node. The trie checks the value, and
-    /// asks for the node after a wrong one or `None`.
-    #[doc(hidden)]
-    fn leaf(&self, _trie: TrieKey, _key: B256) -> Option<Box<[u8]>> {
-        None
-    }
 }
 
 /// A node in the form in which a [`NodeSource`] keeps it.
@@ -82,8 +69,18 @@ pub trait NodeSource: fmt::Debug + Send + Sync {
 pub enum StoredNode {
     /// The RLP of the node.
     Rlp(Bytes),
-    /// All leaves below the node, as [`node_above`](crate::node_above) takes them.
-    Leaves(Vec<(B256, Box<[u8]>)>),
+    /// All leaves below the node.
+    Leaves(Leaves),
+}
+
+impl StoredNode {
+    /// The RLP of the node, whose path has `depth` nibbles. Returns `None` without leaves.
+    pub fn into_rlp(self, depth: usize) -> Option<Bytes> {
+        match self {
+            Self::Rlp(rlp) => Some(rlp),
+            Self::Leaves(leaves) => leaves.into_node(depth),
+        }
+    }
 }
 
 /// The error of a [`NodeSource`]. Two values are equal only if one is a clone of the other.
@@ -141,25 +138,6 @@ impl Default for Source {
 pub(crate) type Needed<'a> = &'a dyn Fn(&Nibbles) -> bool;
 
 impl Source {
-    /// The leaf of `key`, if that is the node with this hash at `depth`.
-    ///
-    /// The execution has just read the value, so a database has it in its cache. A read by path
-    /// would search each run of the LSM tree.
-    pub(crate) fn guess_leaf(
-        &self,
-        trie: TrieKey,
-        key: &Nibbles,
-        depth: usize,
-        hash: B256,
-    ) -> Option<Node> {
-        let Self::Database(source) = self else { return None };
-        let value = source.leaf(trie, B256::from_slice(&key.pack()))?;
-        let mut rlp = Vec::with_capacity(value.len() + 48);
-        let leaf = Node::Leaf { path: key.slice(depth..), value };
-        leaf.encode(&mut rlp);
-        (keccak256(&rlp) == hash).then_some(leaf)
-    }
-
     /// The node with this hash at `path`. Databases identify the trie by `key`, errors by `trie`. If the
     /// database gives leaves, the `needed` nodes below the node are loaded too.
     ///
@@ -176,7 +154,7 @@ impl Source {
         needed: Needed<'_>,
     ) -> Result<Node, TrieError> {
         let mut node = self.read((trie, key), path, hash)?;
-        let found = node.hash();
+        let found = Unchecked::hashes(std::slice::from_mut(&mut node))[0];
         node.checked((trie, path), (hash, found), needed)
     }
 
@@ -191,14 +169,13 @@ impl Source {
             Self::Witness(nodes) => nodes.get(hash)?.map(|node| Unchecked::ByHash(hash, node)),
             Self::Database(source) => {
                 let stored = source.stored(key, &path, hash);
-                stored.map_err(|error| TrieError::Source { trie, path, error })?.map(
-                    |it| match it {
-                        StoredNode::Rlp(rlp) => Unchecked::Rlp(rlp),
-                        StoredNode::Leaves(leaves) => {
-                            Unchecked::Subtree(update::build(leaves, path.len()))
-                        }
-                    },
-                )
+                match stored.map_err(|error| TrieError::Source { trie, path, error })? {
+                    None => None,
+                    Some(StoredNode::Rlp(rlp)) => Some(Unchecked::Rlp(rlp)),
+                    Some(StoredNode::Leaves(leaves)) => {
+                        Subtree::new(leaves, path.len()).map(Unchecked::Subtree)
+                    }
+                }
             }
         };
         found.ok_or(TrieError::MissingNode { trie, path, hash })
@@ -209,33 +186,27 @@ impl Source {
 pub(crate) enum Unchecked {
     ByHash(B256, Node),
     Rlp(Bytes),
-    Subtree(Link),
+    Subtree(Subtree),
 }
 
 impl Unchecked {
-    fn hash(&mut self) -> B256 {
-        match self {
-            Self::ByHash(hash, _) => *hash,
-            Self::Rlp(rlp) => keccak256(rlp),
-            Self::Subtree(link) => link.hash(0),
-        }
-    }
-
     /// The hashes of all `nodes`, computed together.
     pub(crate) fn hashes(nodes: &mut [Self]) -> Vec<B256> {
-        encode_together(
-            nodes
-                .iter_mut()
-                .filter_map(|it| if let Self::Subtree(link) = it { Some(link) } else { None }),
-        );
-        let encoded = nodes
-            .iter()
-            .filter_map(|it| if let Self::Rlp(rlp) = it { Some(&rlp[..]) } else { None });
-        let mut hashes = keccak256_each(encoded).into_iter().peekable();
-        nodes
-            .iter_mut()
-            .map(|it| hashes.next_if(|_| matches!(it, Self::Rlp(_))).unwrap_or_else(|| it.hash()))
-            .collect()
+        Subtree::hash_all(nodes.iter_mut().filter_map(|node| match node {
+            Self::Subtree(subtree) => Some(subtree),
+            Self::ByHash(..) | Self::Rlp(_) => None,
+        }));
+        let encoded = nodes.iter().filter_map(|node| match node {
+            Self::Rlp(rlp) => Some(&rlp[..]),
+            Self::ByHash(..) | Self::Subtree(_) => None,
+        });
+        let mut hashes = keccak256_each(encoded).into_iter();
+        let hash_of = |node: &Self| match node {
+            Self::ByHash(hash, _) => *hash,
+            Self::Rlp(_) => hashes.next().expect("each input has a hash"),
+            Self::Subtree(subtree) => subtree.hash(),
+        };
+        nodes.iter().map(hash_of).collect()
     }
 
     /// The node at `path`, if the hash that was `found` for it is the expected one.
@@ -246,9 +217,6 @@ impl Unchecked {
         needed: Needed<'_>,
     ) -> Result<Node, TrieError> {
         match self {
-            Self::Subtree(Link::Empty | Link::Hash(_)) => {
-                Err(TrieError::MissingNode { trie, path, hash })
-            }
             _ if found != hash => Err(TrieError::DamagedNode(Box::new(DamagedNode {
                 trie,
                 path,
@@ -259,34 +227,7 @@ impl Unchecked {
             Self::Rlp(rlp) => {
                 Node::decode(&rlp).map_err(|error| TrieError::MalformedNode { hash, error })
             }
-            Self::Subtree(Link::Node(top)) => {
-                let mut node = Arc::unwrap_or_clone(top.node);
-                keep_needed(&mut node, path, needed);
-                Ok(node)
-            }
+            Self::Subtree(subtree) => Ok(subtree.into_node(needed)),
         }
-    }
-}
-
-/// Below `node` at `path`, which was just built and hashed, marks the needed nodes as clean and unloads the others.
-fn keep_needed(node: &mut Node, path: Nibbles, needed: Needed<'_>) {
-    let keep = |link: &mut Link, path: Nibbles| {
-        let Link::Node(loaded) = link else { return };
-        match loaded.hash() {
-            Some(hash) if !needed(&path) => *link = Link::Hash(hash),
-            hash => {
-                (loaded.changed, loaded.stored) = (false, hash.is_some() && !loaded.node.is_leaf());
-                keep_needed(Arc::make_mut(&mut loaded.node), path, needed);
-            }
-        }
-    };
-    match node {
-        Node::Leaf { .. } => {}
-        Node::Extension { path: below, child } => keep(child, path.join(below)),
-        Node::Branch(children) => children.iter_mut().for_each(|(nibble, child)| {
-            let mut below = path;
-            below.push(nibble);
-            keep(child, below);
-        }),
     }
 }

@@ -102,7 +102,6 @@ impl Walk<'_> {
     ) -> Result<Effect, TrieError> {
         let mut effect = Effect::default();
         let Some(first) = changes.first() else { return Ok(effect) };
-        self.load_if_leaf(link, &first.key, depth);
         let place = first.key.slice(..depth);
         let needed = |path: &Nibbles| changes.iter().any(|change| change.key.starts_with(path));
         let Some(loaded) = self.load(link, &place, &needed)? else {

@@ -104,15 +104,6 @@ impl Walk<'_> {
         self.source.resolve((self.trie, self.key), path, hash, needed)
     }
 
-    /// Loads the node of `link` at `depth` if it is the leaf of `key`.
-    pub(crate) fn load_if_leaf(&self, link: &mut Link, key: &Nibbles, depth: usize) {
-        if let Link::Hash(hash) = link
-            && let Some(leaf) = self.source.guess_leaf(self.key, key, depth, *hash)
-        {
-            *link = Link::Node(LoadedNode::new(leaf, hash));
-        }
-    }
-
     /// The node of `link` at `path`, or `None` if the link is empty. Loads the node if necessary
     /// and keeps it in memory, perhaps with the `needed` nodes below it.
     pub(crate) fn load<'l>(

@@ -6,15 +6,17 @@ use std::{
     env,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
+    sync::LazyLock,
     time::Duration,
 };
 
 use anyhow::Context as _;
 use clap::Args;
+use indicatif::ProgressBar;
 use warpline_engine::EngineConfig;
 use warpline_node::{Chain, ChainOptions, History, OpenError, Quarantine, has_log};
 use warpline_storage::{Database, DatabaseOptions, SCHEMA_VERSION, StorageError, View};
-use warpline_terminal::Printer;
+use warpline_terminal::{Printer, spinner};
 
 pub(crate) use self::staging::Staging;
 
@@ -53,7 +55,7 @@ impl DatadirArgs {
 
     pub(crate) const fn options(&self) -> DatabaseOptions {
         let cache_bytes = (self.cache_mib as usize) << 20;
-        DatabaseOptions { cache_bytes, check_integrity: self.verify }
+        DatabaseOptions { cache_bytes, check_integrity: self.verify, on_migration: show_migration }
     }
 
     /// Opens the database.
@@ -86,6 +88,19 @@ impl DatadirArgs {
             ),
             _ => error,
         })
+    }
+}
+
+/// Draws the progress of a migration, if standard error is a terminal. The database also logs each step.
+fn show_migration(done: u64, total: u64) {
+    static BAR: LazyLock<ProgressBar> = LazyLock::new(|| {
+        let template = "migrating the database {wide_bar} {percent} %, {eta} left";
+        spinner(template).expect("the template is valid")
+    });
+    BAR.set_length(total);
+    BAR.set_position(done);
+    if done == total {
+        BAR.finish_and_clear();
     }
 }
 

@@ -84,7 +84,10 @@ pub(crate) fn describe() {
         "executions and loads of trie nodes that have waited for the disk"
     );
     describe_counter!(TRIE_SCANS, "range scans that have rebuilt a trie node from its leaves");
-    describe_counter!(SCANNED_LEAVES, "leaves that these scans have found");
+    describe_counter!(
+        SCANNED_LEAVES,
+        "leaves from which trie nodes were rebuilt, with or without a scan"
+    );
     describe_counter!(PREWARMED, "waiting transactions whose state was loaded in idle time");
     reads(false);
     prewarmed(0);

@@ -15,14 +15,14 @@ use warpline_format::resources;
 
 use super::{
     compaction::{MAX_MERGE_BYTES, Merge},
-    runs::Run,
+    runs::{Family, Run},
     tree::Tree,
 };
 use crate::StorageError;
 
 const THREADS: usize = 2;
-/// Writes wait for the small merges of the state and of the history, at these numbers of runs.
-const STALL_RUNS: [usize; 2] = [16, 96];
+/// Writes wait for the small merges of each family, at these numbers of runs.
+const STALL_RUNS: [usize; Family::ALL.len()] = [16, 96, 32];
 
 /// Dropping this value stops its threads.
 pub(super) struct Compactor {
@@ -151,6 +151,7 @@ impl Shared {
     fn step(&self, merge: &Merge) {
         match merge.step(&self.tree.folder, &self.stop) {
             Ok(result) => drop(self.tree.change(|runs| merge.install(runs, result))),
+            Err(_) if self.stop.load(Ordering::Relaxed) => {}
             Err(error) => drop(self.tree.failed(error)),
         }
     }

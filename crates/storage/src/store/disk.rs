@@ -26,11 +26,11 @@ use super::{
     compaction::MAX_MERGE_BYTES,
     compactor::Compactor,
     log::{Log, ParseBlock},
-    manifest, record,
-    runs::Runs,
+    migrate, record,
+    runs::{Layout, Runs},
     segments::{Extent, RecordLocation, Segment, Stream},
     spill::{self, Spill},
-    tree::{self, Tree, TreeOptions},
+    tree::{self, Commit, Tree, TreeOptions},
 };
 use crate::{
     StorageError, frame,
@@ -130,7 +130,7 @@ impl Disk {
         memory_budget_bytes: usize,
         parse: ParseBlock,
     ) -> Result<Self, StorageError> {
-        Tree::create(&folder.join(TREE))?;
+        Tree::create(&folder.join(TREE), Layout::Pages)?;
         Self::open(folder, memory_budget_bytes, false, parse)
     }
 
@@ -246,6 +246,13 @@ impl Disk {
         let write_state = &mut *self.write_state.lock();
         self.check()?;
         let Changes { mut rows, spill, logged, ends_log, first_retained_block } = changes;
+        assert!(
+            spill.is_none() || spill::TABLES.iter().all(|table| rows[*table as usize].is_empty()),
+            "a commit spills all rows of a table, or none"
+        );
+        let has_rows = rows.iter().any(|rows| !rows.is_empty());
+        // This reads pages. It comes before the first write, so that the caller can repeat a commit after such a failure.
+        let folded = self.snapshot().tree.fold(&mut rows)?;
         let fail = |error| self.record_failure(error);
         for table in [Table::Changes, Table::NodeHistory] {
             store_records(table, &mut rows, &mut write_state.history).map_err(fail)?;
@@ -260,15 +267,15 @@ impl Disk {
         let end = log.committed().last().map_or(0, Extent::end);
         write_state.expired.extend(log.stream.take_before(first_retained_block[BLOCK_STREAM], end));
         drop(log);
-        write_state.is_flushed &=
-            !ends_log && spill.is_none() && rows.iter().all(|it| it.is_empty());
+        write_state.is_flushed &= !ends_log && spill.is_none() && !has_rows;
+        let commit = Commit { rows, folded };
         if is_durable
             || spill.is_some()
-            || self.tree.memtable_bytes_with(&rows) >= self.memtable_bytes
+            || self.tree.memtable_bytes_with(&commit) >= self.memtable_bytes
         {
-            self.flush_with(write_state, rows, spill.as_ref())?;
+            self.flush_with(write_state, commit, spill.as_ref())?;
         } else {
-            self.tree.write(rows);
+            self.tree.write(commit);
         }
         self.publish(write_state);
         Ok(())
@@ -291,14 +298,14 @@ impl Disk {
     }
 
     fn flush(&self, write_state: &mut WriteState) -> Result<(), StorageError> {
-        self.flush_with(write_state, Rows::default(), None)
+        self.flush_with(write_state, Commit::default(), None)
     }
 
-    /// Makes all commits durable. `rows` and `spill` are the changes of the last commit, if they bypass the memtable.
+    /// Makes all commits durable. `commit` and `spill` are the last changes, if they bypass the memtable.
     fn flush_with(
         &self,
         write_state: &mut WriteState,
-        mut rows: Rows,
+        mut commit: Commit,
         spill: Option<&Spill>,
     ) -> Result<(), StorageError> {
         if !write_state.is_flushed {
@@ -312,11 +319,11 @@ impl Disk {
             self.log.lock().stream.sync().map_err(fail)?;
             for (name, extents) in STREAMS.into_iter().zip(self.extents(write_state)) {
                 let extents = alloy_rlp::encode(extents).into();
-                rows[Table::Segments as usize].insert(name.into(), Some(extents));
+                commit.rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
             let streamed =
                 |table| spill.filter(|_| spill::TABLES.contains(&table)).map(|it| it.all(table));
-            self.tree.flush(rows, &streamed).map_err(fail)?;
+            self.tree.flush(commit, &streamed).map_err(fail)?;
             write_state.is_flushed = true;
             // Delete only after the flush. Until then, a crash restores a tree that lists these
             // files.
@@ -366,6 +373,34 @@ impl Disk {
         compactor.map_or(Ok(()), |it| it.merge_all(|| self.publish(write_state)))
     }
 
+    /// Fails if the disk has no room for [`migrate_to_pages`](Self::migrate_to_pages).
+    pub(crate) fn require_room_for_pages(&self) -> Result<(), StorageError> {
+        migrate::require_room(&self.tree)
+    }
+
+    /// Replaces the single rows of an older schema by pages, or continues to do so. `progress` gets the converted rows, and
+    /// all `rows`. No batch may be open.
+    pub(crate) fn migrate_to_pages(
+        &self,
+        rows: u64,
+        progress: fn(u64, u64),
+    ) -> Result<(), StorageError> {
+        if self.tree.runs().layout == Layout::Pages {
+            return Ok(());
+        }
+        let write_state = &mut *self.write_state.lock();
+        // The migration reads only files, and replaces the runs, which a running merge must not hold.
+        self.flush(write_state)?;
+        write_state.compactor = None;
+        migrate::to_pages(&self.tree, &mut |done| {
+            progress(done.min(rows.saturating_sub(1)), rows)
+        })?;
+        self.publish(write_state);
+        migrate::drop_rows(&self.tree, || self.publish(write_state))?;
+        progress(rows, rows);
+        Ok(())
+    }
+
     /// Makes all commits durable, and lists the files that have them.
     pub(crate) fn checkpoint(&self) -> Result<Checkpoint, StorageError> {
         let write_state = &mut *self.write_state.lock();
@@ -374,9 +409,7 @@ impl Disk {
         self.publish(write_state);
         let ((tables, manifest_files), snapshot) = (self.tree.pin()?, self.snapshot());
         let mut files = Vec::new();
-        for name in
-            tables.files().into_keys().map(|id| format!("{TREE}/{}", manifest::file_name(id)))
-        {
+        for name in tables.files().into_values().map(|file| format!("{TREE}/{}", file.name())) {
             let path = self.folder.join(&name);
             let length =
                 fs::metadata(&path).map_err(|it| self.tree.faults.read_failed(&path, it))?.len();

@@ -1,12 +1,16 @@
 //! Tells the remains of a crash from the files of other programs, such as rsync or an editor.
 
 use std::{
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, Read as _},
     path::Path,
 };
 
-use super::manifest::{CURRENT, Manifest, TABLES};
+use super::{
+    manifest::{CURRENT, Manifest, PAGES, TABLES},
+    pages,
+};
 use crate::StorageError;
 
 /// The folder for the files of other programs, beside the tree.
@@ -31,11 +35,17 @@ pub(super) fn clean(tree: &Path, current: u64, manifest: &Manifest) -> Result<()
         paths.map_err(StorageError::io(folder))
     };
     warpline_format::disk::remove_leftovers(&tree.join(CURRENT)).map_err(StorageError::io(tree))?;
-    let listed = Vec::from_iter(manifest.files().iter().map(|file| file.id));
-    for path in paths(&tree.join(TABLES))? {
-        let id = number(&path, "").filter(|id| *id <= listed.last().unwrap_or(&0) + MAX_AHEAD);
-        if id.is_none_or(|id| listed.binary_search(&id).is_err()) {
-            remove(&path, id.is_some() && path.is_file() && starts_like_table(&path))?;
+    let kinds =
+        [(TABLES, &b"LSM"[..], manifest.row_files()), (PAGES, pages::MAGIC, manifest.page_files())];
+    let last_id = kinds.iter().flat_map(|(.., files)| files).map(|file| file.id).max();
+    // A tree has no folder of pages before its first page.
+    for (kind, magic, files) in kinds.iter().filter(|(kind, ..)| tree.join(kind).is_dir()) {
+        let listed = BTreeSet::from_iter(files.iter().map(|file| file.id));
+        for path in paths(&tree.join(kind))? {
+            let id = number(&path, "").filter(|id| *id <= last_id.unwrap_or(0) + MAX_AHEAD);
+            if id.is_none_or(|id| !listed.contains(&id)) {
+                remove(&path, id.is_some() && path.is_file() && starts_with(&path, magic))?;
+            }
         }
     }
     for path in paths(tree)? {
@@ -50,11 +60,11 @@ pub(super) fn clean(tree: &Path, current: u64, manifest: &Manifest) -> Result<()
     Ok(())
 }
 
-/// A crash can also leave an empty table.
-fn starts_like_table(path: &Path) -> bool {
+/// A crash can also leave a shorter file.
+fn starts_with(path: &Path, magic: &[u8]) -> bool {
     let mut start = Vec::new();
-    File::open(path).and_then(|it| it.take(3).read_to_end(&mut start)).is_ok()
-        && b"LSM".starts_with(&start)
+    File::open(path).and_then(|it| it.take(magic.len() as u64).read_to_end(&mut start)).is_ok()
+        && magic.starts_with(&start)
 }
 
 /// Moves a file that may belong to another program into the folder `quarantine`.

@@ -4,10 +4,12 @@
 //! current     number and checksum of the manifest
 //! vNUMBER     the manifest
 //! tables/ID   sorted entries, which never change
+//! pages/ID    sorted pages, which never change
 //! ```
 //!
 //! The manifest is an archive of sections, and the section `runs` is the RLP of a [`Manifest`]. Up to schema 6, it had
 //! only the sections of lsm-tree. These remain, so that an older release can read the schema's version, and refuse it.
+//! For the same reason, the [`PagesEntry`] has a section of its own, and its files have a folder of their own.
 
 use std::{
     fs::{self, File},
@@ -16,7 +18,7 @@ use std::{
 };
 
 use alloy_primitives::Bytes;
-use alloy_rlp::{RlpDecodable, RlpEncodable};
+use alloy_rlp::{Decodable, RlpDecodable, RlpEncodable};
 use warpline_format::disk;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -25,6 +27,7 @@ use crate::StorageError;
 
 pub(super) const CURRENT: &str = "current";
 pub(super) const TABLES: &str = "tables";
+pub(super) const PAGES: &str = "pages";
 const RUNS: &str = "runs";
 /// lsm-tree expects this number of levels.
 const LEVELS: u8 = 7;
@@ -34,6 +37,18 @@ const LEVELS: u8 = 7;
 pub(super) struct Manifest {
     pub(super) state: Vec<RunEntry>,
     pub(super) history: Vec<RunEntry>,
+    #[rlp(skip)]
+    #[rlp(default)]
+    pub(super) pages: PagesEntry,
+}
+
+/// The section `pages`, since schema 9.
+#[derive(Default, RlpDecodable, RlpEncodable)]
+pub(super) struct PagesEntry {
+    /// Whether the pages have replaced the rows of their tables. Until then, they are the progress of a migration.
+    pub(super) is_complete: bool,
+    pub(super) freed_bytes: u64,
+    pub(super) runs: Vec<RunEntry>,
 }
 
 #[derive(Clone, Default, RlpDecodable, RlpEncodable)]
@@ -71,9 +86,9 @@ impl BlockRange {
     }
 }
 
-/// The path of a sorted file within the folder of the tree.
-pub(super) fn file_name(id: u64) -> String {
-    format!("{TABLES}/{id}")
+/// The path of a sorted file within the folder of the tree. `kind` is [`TABLES`] or [`PAGES`].
+pub(super) fn file_name(kind: &str, id: u64) -> String {
+    format!("{kind}/{id}")
 }
 
 pub(super) fn manifest_name(number: u64) -> String {
@@ -119,8 +134,12 @@ impl Manifest {
         Ok(())
     }
 
-    /// Each file once.
-    pub(super) fn files(&self) -> Vec<FileEntry> {
+    pub(super) fn page_files(&self) -> Vec<FileEntry> {
+        self.pages.runs.iter().flat_map(|run| &run.files).copied().collect()
+    }
+
+    /// Each file of rows once.
+    pub(super) fn row_files(&self) -> Vec<FileEntry> {
         let runs = self.state.iter().chain(&self.history);
         let mut files = Vec::from_iter(runs.flat_map(|run| &run.files).copied());
         files.sort_by_key(|file| file.id);
@@ -128,7 +147,7 @@ impl Manifest {
         files
     }
 
-    /// Checks the table of contents of each file, for which lsm-tree would allocate memory before it verifies it.
+    /// Checks the table of contents of each file of rows, for which lsm-tree would allocate memory before it verifies it.
     /// With `check_integrity`, this reads all bytes.
     pub(super) fn check_files(
         &self,
@@ -136,8 +155,13 @@ impl Manifest {
         check_integrity: bool,
         faults: &Faults,
     ) -> Result<(), StorageError> {
-        self.files().into_iter().try_for_each(|file| {
-            let path = folder.join(file_name(file.id));
+        // Opening a file of pages verifies its index.
+        for file in self.page_files().into_iter().filter(|_| check_integrity) {
+            let path = folder.join(file_name(PAGES, file.id));
+            check_file(&path, file.checksum).map_err(|error| faults.read_failed(&path, error))?;
+        }
+        self.row_files().into_iter().try_for_each(|file| {
+            let path = folder.join(file_name(TABLES, file.id));
             let checked =
                 if check_integrity { check_file(&path, file.checksum) } else { check_toc(&path) };
             checked.map_err(|error| faults.read_failed(&path, error))
@@ -146,10 +170,9 @@ impl Manifest {
 
     fn decode(path: &Path) -> io::Result<Self> {
         let reader = sfa::Reader::new(path).map_err(io::Error::other)?;
-        if let Some(section) = reader.toc().section(RUNS.as_bytes()) {
-            let mut rlp = Vec::new();
-            section.buf_reader(path)?.read_to_end(&mut rlp)?;
-            return alloy_rlp::decode_exact(rlp).map_err(io::Error::other);
+        if let Some(manifest) = decode_section::<Self>(&reader, path, RUNS)? {
+            let pages = decode_section(&reader, path, PAGES)?.unwrap_or_default();
+            return Ok(Self { pages, ..manifest });
         }
         let section = reader.toc().section(TABLES.as_bytes()).ok_or(io::ErrorKind::InvalidData)?;
         let input = &mut section.buf_reader(path)?;
@@ -172,7 +195,7 @@ impl Manifest {
                 runs.push(run);
             }
         }
-        Ok(Self { state: runs.clone(), history: runs })
+        Ok(Self { state: runs.clone(), history: runs, pages: PagesEntry::default() })
     }
 
     fn encode(&self) -> io::Result<Vec<u8>> {
@@ -180,6 +203,7 @@ impl Manifest {
         let mut archive = sfa::Writer::from_writer(&mut bytes);
         for (name, section) in [
             (RUNS, &*alloy_rlp::encode(self)),
+            (PAGES, &alloy_rlp::encode(&self.pages)),
             (TABLES, &self.encode_levels().map_err(io::Error::other)?),
             ("format_version", &[3]),
             ("tree_type", &[0]),
@@ -198,7 +222,7 @@ impl Manifest {
     /// The levels for an older release. It finds the version in the runs of the state, and would delete a file that
     /// is not listed.
     fn encode_levels(&self) -> Result<Vec<u8>, std::num::TryFromIntError> {
-        let all = self.files();
+        let all = self.row_files();
         let state = self.state.iter().map(|run| &run.files).take(usize::from(u8::MAX - 1));
         let runs = Vec::from_iter(state.chain([&all]).filter(|files| !files.is_empty()));
         let mut bytes = vec![LEVELS, runs.len().try_into()?];
@@ -213,6 +237,17 @@ impl Manifest {
         bytes.extend([0; LEVELS as usize - 1]);
         Ok(bytes)
     }
+}
+
+fn decode_section<T: Decodable>(
+    reader: &sfa::Reader,
+    path: &Path,
+    name: &str,
+) -> io::Result<Option<T>> {
+    let Some(section) = reader.toc().section(name.as_bytes()) else { return Ok(None) };
+    let mut rlp = Vec::new();
+    section.buf_reader(path)?.read_to_end(&mut rlp)?;
+    alloy_rlp::decode_exact(rlp).map(Some).map_err(io::Error::other)
 }
 
 pub(super) fn check_file(path: &Path, checksum: u128) -> io::Result<()> {

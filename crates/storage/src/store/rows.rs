@@ -32,7 +32,8 @@ impl TableRows {
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Slice>> {
-        self.0.get(&Reverse(key.into()))
+        // Most reads come before the first write, and need no copy of the key.
+        if self.is_empty() { None } else { self.0.get(&Reverse(key.into())) }
     }
 
     /// The rows with keys in `first..=last`. Requires `first <= last`.

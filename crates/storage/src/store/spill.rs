@@ -13,7 +13,8 @@ use lsm_tree::Slice;
 use super::{
     MAX_KEY,
     batch::Rows,
-    tree::{Row, Snapshot, Tree, TreeOptions},
+    runs::Layout,
+    tree::{Commit, Row, Snapshot, Tree, TreeOptions},
 };
 use crate::{StorageError, tables::Table};
 
@@ -56,7 +57,7 @@ impl Spill {
         let folder = Scratch(database.join(FOLDER));
         // This fails if the rows of an earlier batch are still there.
         fs::create_dir(&folder.0).map_err(StorageError::io(&folder.0))?;
-        Tree::create(&folder.0)?;
+        Tree::create(&folder.0, Layout::Rows)?;
         let tree = Tree::open(&folder.0, TreeOptions::SMALL)?;
         Ok(Self { snapshot: tree.snapshot(), tree, _folder: folder })
     }
@@ -71,7 +72,7 @@ impl Spill {
                 *value = Some(encoded.unwrap_or_default().into());
             }
         }
-        self.tree.flush(taken, &|_| None)?;
+        self.tree.flush(Commit { rows: taken, ..Commit::default() }, &|_| None)?;
         self.snapshot = self.tree.snapshot();
         Ok(())
     }

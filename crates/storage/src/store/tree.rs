@@ -1,11 +1,7 @@
 //! The LSM tree with all tables. A commit adds to the memtables, and a flush writes them as one [`Run`] for each
-//! [`Family`]. Both families share the manifest, so a flush is atomic for all tables.
+//! [`Family`]. All families share the manifest, so a flush is atomic for all tables.
 
-use std::{
-    fs, io, mem,
-    path::Path,
-    sync::{Arc, OnceLock},
-};
+use std::{fs, io, mem, path::Path, sync::Arc};
 
 use lsm_tree::{InternalValue, Slice, ValueType};
 use parking_lot::Mutex;
@@ -14,20 +10,21 @@ use smallvec::SmallVec;
 use super::{
     Entries, Value,
     batch::Rows,
+    compaction::MIN_STEP_BYTES,
     faults::{Faults, is_data_loss, retry_open},
     foreign,
     manifest::{self, Manifest},
     memtable::Memtable,
-    merge::{Newest, Source},
-    row_cache::RowCache,
+    merge::Newest,
+    pages::{Folded, Pages, UnflushedPages},
     rows::TableRows,
-    runs::{Family, Run, Runs},
-    sorted_file::{Folder, Index},
+    runs::{Family, Layout, Runs},
+    sorted_file::{Folder, Index, SortedFile},
 };
-use crate::{StorageError, read_costs, tables::Table, threads};
+use crate::{StorageError, tables::Table, threads};
 
-/// The row cache gets the cache size divided by this. The block cache gets the rest.
-const ROW_CACHE_DIVISOR: usize = 3;
+/// The memory of an unflushed page without its bytes.
+const PAGE_OVERHEAD_BYTES: usize = 160;
 /// A flush starts a new file at the first table boundary after this number of entries. The files
 /// are written in parallel.
 const FILE_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 14 };
@@ -35,7 +32,6 @@ const FILE_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 14 };
 pub(super) struct Tree {
     pub(super) folder: Folder,
     pub(super) faults: Arc<Faults>,
-    rows: RowCache,
     unflushed: Mutex<Unflushed>,
     /// The number of the manifest. Its lock is held during each change of `runs`, so no reader waits for the disk.
     manifest: Mutex<u64>,
@@ -55,12 +51,22 @@ pub(super) struct TreeOptions {
 #[derive(Clone, Default)]
 struct Unflushed {
     tables: [Memtable; Table::ALL.len()],
+    pages: UnflushedPages,
     /// The size of all commits, with the entries that later ones have replaced.
     bytes: u64,
 }
 
 /// A key with its new value. `None` removes the entry.
 pub(super) type Row = (Slice, Option<Slice>);
+
+/// The changes of a commit, in the form that the tree keeps.
+#[derive(Default)]
+pub(super) struct Commit {
+    /// Those of the tables without pages.
+    pub(super) rows: Rows,
+    pub(super) folded: Folded,
+}
+
 /// Starts to read the sorted rows of a table, if they are not in memory.
 type SpilledRows<'s> =
     dyn Fn(Table) -> Option<Box<dyn Iterator<Item = Result<Row, StorageError>> + Send>> + Sync + 's;
@@ -70,8 +76,7 @@ pub(super) struct Snapshot {
     tree: Arc<Tree>,
     unflushed: Unflushed,
     runs: Arc<Runs>,
-    /// The last commit, as the row cache counts them.
-    commit: u64,
+    pages: Pages,
 }
 
 /// The name and the contents of a file.
@@ -91,9 +96,9 @@ impl TreeOptions {
 
 impl Tree {
     /// Writes the files of an empty tree.
-    pub(super) fn create(path: &Path) -> Result<(), StorageError> {
+    pub(super) fn create(path: &Path, layout: Layout) -> Result<(), StorageError> {
         fs::create_dir_all(path.join(manifest::TABLES))
-            .and_then(|()| Manifest::default().write(path, 0))
+            .and_then(|()| Runs { layout, ..Runs::default() }.manifest().write(path, 0))
             .map_err(StorageError::io(path))
     }
 
@@ -102,8 +107,8 @@ impl Tree {
         let (number, manifest) = Manifest::read(path, &faults)?;
         manifest.check_files(path, options.check_integrity, &faults)?;
         foreign::clean(path, number, &manifest)?;
-        let row_bytes = options.cache_bytes / ROW_CACHE_DIVISOR;
-        let folder = Folder::new(path, options.cache_bytes - row_bytes, options.open_files);
+        let folder =
+            Folder::new(path, options.cache_bytes, options.open_files, Arc::clone(&faults));
         let runs = Runs::open(&folder, &manifest).map_err(|error| match error {
             lsm_tree::Error::Io(error) if !is_data_loss(&error) => StorageError::io(path)(error),
             // Only a wrong checksum or a missing file proves damage.
@@ -115,7 +120,6 @@ impl Tree {
         Ok(Arc::new(Self {
             folder,
             faults,
-            rows: RowCache::new(row_bytes),
             unflushed: Mutex::default(),
             manifest: number.into(),
             runs: Arc::new(runs).into(),
@@ -129,91 +133,88 @@ impl Tree {
     /// Takes a snapshot. The caller must exclude concurrent writes and flushes.
     pub(super) fn snapshot(self: &Arc<Self>) -> Snapshot {
         let unflushed = self.unflushed.lock().clone();
-        Snapshot {
-            tree: Arc::clone(self),
-            unflushed,
-            runs: self.runs(),
-            commit: self.rows.last_commit(),
-        }
+        let runs = self.runs();
+        let pages = Pages::new(unflushed.pages.clone(), Arc::clone(&runs));
+        Snapshot { tree: Arc::clone(self), unflushed, runs, pages }
     }
 
-    /// The size in bytes that the memtables would have with `rows`.
-    pub(super) fn memtable_bytes_with(&self, rows: &Rows) -> u64 {
-        let added: usize = rows.iter().map(|rows| rows.bytes(1 + size_of::<InternalValue>())).sum();
-        self.unflushed.lock().bytes + added as u64
+    /// The size in bytes that the memtables would have with `commit`.
+    pub(super) fn memtable_bytes_with(&self, commit: &Commit) -> u64 {
+        let rows = commit.rows.iter().map(|rows| rows.bytes(1 + size_of::<InternalValue>()));
+        let pages = commit.folded.pages.iter().map(|page| PAGE_OVERHEAD_BYTES + page.bytes.len());
+        self.unflushed.lock().bytes + rows.chain(pages).sum::<usize>() as u64
     }
 
-    /// Adds entries to the memtables.
-    pub(super) fn write(&self, rows: Rows) {
-        let bytes = self.memtable_bytes_with(&rows);
+    /// Adds a commit to the memtables.
+    pub(super) fn write(&self, commit: Commit) {
+        let bytes = self.memtable_bytes_with(&commit);
         let unflushed = &mut *self.unflushed.lock();
         unflushed.bytes = bytes;
-        self.add(unflushed, rows, &OnceLock::new(), Memtable::add);
+        unflushed.add(commit.rows, Memtable::add);
+        unflushed.pages.add(commit.folded);
     }
 
-    fn add(
+    /// Writes the memtables, `commit` and its `spilled` rows atomically, with fsync. After a failure, the tree must take
+    /// no more changes and no snapshot.
+    pub(super) fn flush(
         &self,
-        unflushed: &mut Unflushed,
-        rows: Rows,
-        commit: &OnceLock<u64>,
-        add: fn(&mut Memtable, Vec<InternalValue>),
-    ) {
-        let count = rows.iter().map(TableRows::len).sum();
-        let tables = Table::ALL.into_iter().zip(rows).zip(&mut unflushed.tables);
-        threads::map(tables, count, |((table, rows), memtable)| {
-            add(memtable, rows.into_entries().map(|row| self.entry(commit, table, row)).collect());
-        });
-    }
-
-    /// Makes the entry for a row, and updates the row cache. The first cached row begins the `commit` there.
-    fn entry(&self, commit: &OnceLock<u64>, table: Table, (key, value): Row) -> InternalValue {
-        let key = Slice::from(&*prefixed_key(table, &key));
-        if RowCache::caches(table) {
-            self.rows.put(*commit.get_or_init(|| self.rows.begin_commit()), &key, value.clone());
-        }
-        match value {
-            Some(value) => InternalValue::from_components(key, value, 0, ValueType::Value),
-            None => InternalValue::new_tombstone(key, 0),
-        }
-    }
-
-    /// Writes the memtables, `rows` and the `spilled` rows of the same commit atomically, with fsync. After a failure,
-    /// the tree must take no more changes and no snapshot.
-    pub(super) fn flush(&self, rows: Rows, spilled: &SpilledRows<'_>) -> Result<(), StorageError> {
-        let has_one_source =
-            |table: Table| rows[table as usize].is_empty() || spilled(table).is_none();
-        assert!(
-            Table::ALL.into_iter().all(has_one_source),
-            "a commit spills all rows of a table, or none"
-        );
-        let commit = &OnceLock::new();
+        commit: Commit,
+        spilled: &SpilledRows<'_>,
+    ) -> Result<(), StorageError> {
         let mut unflushed = mem::take(&mut *self.unflushed.lock());
-        self.add(&mut unflushed, rows, commit, Memtable::push);
-        let entries = |&(table, ref memtable): &(Table, Memtable)| {
-            let entry = move |row: Result<Row, _>| {
-                Ok(self.entry(commit, table, row.map_err(io::Error::other)?))
-            };
-            let mut sources =
-                Vec::from_iter(spilled(table).map(|rows| Box::new(rows.map(entry)) as Source<'_>));
-            memtable.all().for_each(|source| sources.push(source));
-            Newest::of(sources)
-        };
-        let count = unflushed.tables.iter().map(Memtable::len).sum();
-        let written = threads::map(unflushed.into_files(), count, |(family, tables)| {
-            (
-                family,
-                retry_open(|| self.folder.write(Index::Pinned, tables.iter().flat_map(entries))),
-            )
-        });
-        let mut files = Family::ALL.map(|_| Vec::new());
-        for (family, file) in written {
-            files[family as usize].extend(file.map_err(|error| self.failed(error))?);
-        }
-        self.change(|runs| {
-            for (runs, files) in runs.0.iter_mut().zip(files).filter(|it| !it.1.is_empty()) {
-                runs.insert(0, Run::new(files));
+        let listed = mem::take(&mut unflushed.pages);
+        let before = self.runs();
+        let layout = before.layout;
+        unflushed.add(commit.rows, Memtable::push);
+        let count = unflushed.tables.iter().map(Memtable::len).sum::<usize>();
+        let row_files = unflushed.into_files(layout).into_iter().map(Some);
+        let mut added = Family::ALL.map(|_| Vec::new());
+        let written = threads::map([None].into_iter().chain(row_files), count, |job| match job {
+            Some((family, tables)) => {
+                let entries =
+                    || tables.iter().flat_map(|(table, rows)| entries(*table, rows, spilled));
+                let file = retry_open(|| self.folder.write(Index::Pinned, entries()));
+                Ok::<_, StorageError>((
+                    family,
+                    Vec::from_iter(file.map_err(|error| self.failed(error))?),
+                ))
             }
+            None => retry_open(|| {
+                let mut writer = self.folder.write_pages(MIN_STEP_BYTES);
+                listed.followed_by(&commit.folded.pages).try_for_each(|page| writer.push(page?))?;
+                Ok((Family::Pages, writer.finish()?))
+            }),
+        });
+        for result in written {
+            let (family, files) = result?;
+            added[family as usize].extend(files);
+        }
+        let freed_bytes = listed.freed_bytes + commit.folded.freed_bytes;
+        let base = Pages::new(listed, before);
+        let (spilled_files, freed_by_spill) = match layout {
+            Layout::Pages => retry_open(|| self.write_spilled_pages(&base, spilled))?,
+            Layout::Rows => Default::default(),
+        };
+        self.change(|runs| {
+            Family::ALL.into_iter().zip(added).for_each(|(family, files)| runs.add(family, files));
+            runs.add(Family::Pages, spilled_files);
+            runs.freed_bytes += freed_bytes + freed_by_spill;
         })
+    }
+
+    /// Writes the pages that the `spilled` rows change in `base`. Returns their files, and the freed bytes.
+    fn write_spilled_pages(
+        &self,
+        base: &Pages,
+        spilled: &SpilledRows<'_>,
+    ) -> Result<(Vec<Arc<SortedFile>>, u64), StorageError> {
+        let mut writer = self.folder.write_pages(MIN_STEP_BYTES);
+        let mut freed_bytes = 0;
+        for table in Table::OF_TRIES {
+            let rows = spilled(table).into_iter().flatten();
+            freed_bytes += base.fold(table, rows, &mut |page| writer.push(page))?;
+        }
+        Ok((writer.finish()?, freed_bytes))
     }
 
     /// Changes the runs durably, and retires the files that they no longer have.
@@ -233,7 +234,12 @@ impl Tree {
             .iter()
             .filter(|(id, _)| !kept.contains_key(id))
             .for_each(|(_, file)| file.retire());
+        let page_files = old.of(Family::Pages).iter().flat_map(|run| &run.files);
+        let mut retired = Vec::from_iter(page_files.map(|file| file.entry.id));
+        retired.retain(|id| !kept.contains_key(id));
+        retired.sort_unstable();
         *self.runs.lock() = Arc::new(new);
+        self.folder.page_cache.forget(&retired);
         Ok(())
     }
 
@@ -275,8 +281,8 @@ impl Tree {
                 let mut files =
                     files.filter(|it| **it.first_key() <= *last && *first <= **it.last_key());
                 let damage = files.find_map(|it| {
-                    let error = manifest::check_file(&it.table.path, it.entry.checksum).err()?;
-                    Some(self.faults.damaged(&it.table.path, error))
+                    let error = manifest::check_file(it.path(), it.entry.checksum).err()?;
+                    Some(self.faults.damaged(it.path(), error))
                 });
                 damage.unwrap_or_else(|| self.faults.damaged(folder, error))
             }),
@@ -284,12 +290,44 @@ impl Tree {
     }
 }
 
+/// The entry of the tree for a row.
+fn entry(table: Table, (key, value): Row) -> InternalValue {
+    let key = Slice::from(&*prefixed_key(table, &key));
+    match value {
+        Some(value) => InternalValue::from_components(key, value, 0, ValueType::Value),
+        None => InternalValue::new_tombstone(key, 0),
+    }
+}
+
+/// The newest entries of a table for a flush.
+fn entries(table: Table, memtable: &Memtable, spilled: &SpilledRows<'_>) -> Newest<'static> {
+    let mut sources = Vec::from_iter(memtable.all());
+    if let Some(rows) = spilled(table) {
+        sources.insert(
+            0,
+            Box::new(rows.map(move |row| Ok(entry(table, row.map_err(io::Error::other)?)))),
+        );
+    }
+    Newest::of(sources)
+}
+
 impl Unflushed {
+    fn add(&mut self, rows: Rows, add: fn(&mut Memtable, Vec<InternalValue>)) {
+        let count = rows.iter().map(TableRows::len).sum();
+        let tables = Table::ALL.into_iter().zip(rows).zip(&mut self.tables);
+        threads::map(tables, count, |((table, rows), memtable)| {
+            add(memtable, rows.into_entries().map(|row| entry(table, row)).collect());
+        });
+    }
+
     /// Divides the memtables among the files of a flush.
-    fn into_files(self) -> Vec<(Family, Vec<(Table, Memtable)>)> {
+    fn into_files(self, layout: Layout) -> Vec<(Family, Vec<(Table, Memtable)>)> {
         let mut files = Vec::<(Family, Vec<(Table, Memtable)>)>::new();
         for (table, memtable) in Table::ALL.into_iter().zip(self.tables) {
-            let family = Family::of(table);
+            let family = layout.family_of(table);
+            if family == Family::Pages {
+                continue;
+            }
             match files.iter_mut().rfind(|file| file.0 == family) {
                 Some((_, tables))
                     if tables.iter().map(|it| it.1.len()).sum::<usize>() < FILE_ENTRIES =>
@@ -313,25 +351,53 @@ impl Snapshot {
         self.unflushed.bytes
     }
 
-    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
-        let key = prefixed_key(table, key);
-        let read = || {
-            let entry = match self.unflushed.tables[table as usize].get(&key) {
-                None => self.runs.get(Family::of(table), &key)?,
-                entry => entry.cloned(),
-            };
-            Ok(entry.filter(|it| !it.is_tombstone()).map(|it| it.value))
-        };
-        let value = match RowCache::caches(table) {
-            true => self.tree.rows.get(self.commit, &key, || read_costs::timed(read)),
-            false => read(),
-        };
-        Ok(value
-            .map_err(|error| self.tree.diagnose(&self.runs, error, &key, &key))?
-            .map(Value::Shared))
+    /// The pages, if they have `table`.
+    pub(super) fn pages_of(&self, table: Table) -> Option<&Pages> {
+        (self.family_of(table) == Family::Pages).then_some(&self.pages)
     }
 
-    /// The first value from `first` to `last`. If the keys end with a block, a match in an old run spares the search
+    fn family_of(&self, table: Table) -> Family {
+        self.runs.layout.family_of(table)
+    }
+
+    /// Takes the changes of the tables with pages out of `rows`, and returns the new pages. This changes no table, so a
+    /// failure is harmless.
+    pub(super) fn fold(&self, rows: &mut Rows) -> Result<Folded, StorageError> {
+        let tables = Table::OF_TRIES.into_iter().filter(|table| self.pages_of(*table).is_some());
+        let changes =
+            Vec::from_iter(tables.map(|table| (table, mem::take(&mut rows[table as usize]))));
+        let count = changes.iter().map(|(_, rows)| rows.len()).sum();
+        let parts = threads::map(changes, count, |(table, rows)| {
+            let mut pages = Vec::new();
+            let freed_bytes = self.pages.fold(table, rows.into_entries().map(Ok), &mut |page| {
+                pages.push(page);
+                Ok(())
+            })?;
+            Ok::<_, StorageError>(Folded { pages, freed_bytes })
+        });
+        let mut all = Folded::default();
+        for part in parts {
+            let mut part = part?;
+            all.pages.append(&mut part.pages);
+            all.freed_bytes += part.freed_bytes;
+        }
+        Ok(all)
+    }
+
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
+        if let Some(pages) = self.pages_of(table) {
+            return pages.get(table, key);
+        }
+        let key = prefixed_key(table, key);
+        let entry = match self.unflushed.tables[table as usize].get(&key) {
+            None => self.runs.get(self.family_of(table), &key),
+            entry => Ok(entry.cloned()),
+        };
+        let entry = entry.map_err(|error| self.tree.diagnose(&self.runs, error, &key, &key))?;
+        Ok(entry.filter(|entry| !entry.is_tombstone()).map(|entry| Value::Shared(entry.value)))
+    }
+
+    /// The first value from `first` to `last`, in a table without pages. If the keys end with a block, a match in an old run spares the search
     /// of all runs with later blocks.
     pub(super) fn first(
         &self,
@@ -341,7 +407,7 @@ impl Snapshot {
     ) -> Result<Option<Value>, StorageError> {
         let [low, high] = [first, last].map(|key| Slice::from(&*prefixed_key(table, key)));
         let mut found = None::<InternalValue>;
-        for run in self.runs.of(Family::of(table)).iter().rev() {
+        for run in self.runs.of(self.family_of(table)).iter().rev() {
             let high = found.as_ref().map_or(&high, |it| &it.key.user_key);
             let entry = run.range(&low, high).and_then(|mut it| it.next()).transpose();
             found =
@@ -358,9 +424,12 @@ impl Snapshot {
     }
 
     pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
+        if let Some(pages) = self.pages_of(table) {
+            return Box::new(pages.clone().range(table, [first.into(), last.into()]));
+        }
         let [first, last] = [first, last].map(|key| Slice::from(&*prefixed_key(table, key)));
         let in_files =
-            self.runs.of(Family::of(table)).iter().filter_map(|run| run.range(&first, &last));
+            self.runs.of(self.family_of(table)).iter().filter_map(|run| run.range(&first, &last));
         let sources =
             self.unflushed.tables[table as usize].range(&first, &last).chain(in_files).collect();
         let tree = Arc::clone(&self.tree);

@@ -12,7 +12,7 @@ use super::{ExecutedBlock, Writer};
 use crate::{
     StorageError,
     nodes::{self, MAX_UNSTORED_LEAVES},
-    store::{Cursor, MAX_KEY, Tables as _},
+    store::Tables as _,
     tables::{Table, bounds, history_key, leaf_keys, node_key},
     threads,
 };
@@ -110,17 +110,18 @@ impl Writer {
         // The root of the last subtrie that is too small to store. Its descendants are not stored
         // either.
         let mut small_subtrie: Option<Nibbles> = None;
-        let mut stored = Cursor::new(|first| self.batch.range(Table::Nodes, first, MAX_KEY));
+        // The root of the last subtrie that had no stored node.
+        let mut unstored_subtrie: Option<Nibbles> = None;
         let mut writes = Vec::new();
         for (index, &(path, rlp)) in changes.iter().enumerate() {
+            let is_below = |root: Option<Nibbles>| root.is_some_and(|root| path.starts_with(&root));
             let key = node_key(trie, &path);
-            // A node's key is its path plus a terminator that is larger than every nibble. So the keys of its subtrie
-            // sort between the bare path and `key`.
-            let was_stored =
-                stored.seek(&key[..key.len() - 1])?.is_some_and(|next| *next.0 <= *key);
-            let mut new = rlp.filter(|_| {
-                small_subtrie.is_none_or(|small_subtrie| !path.starts_with(&small_subtrie))
-            });
+            let was_stored = !is_below(unstored_subtrie) && {
+                let has_nodes = self.stores_subtrie(&key, rlp)?;
+                unstored_subtrie = (!has_nodes).then_some(path);
+                has_nodes
+            };
+            let mut new = rlp.filter(|_| !is_below(small_subtrie));
             if new.is_some() {
                 let must_store =
                     match leaves.map(|it| if was_stored { &it.deleted } else { &it.inserted }) {
@@ -151,6 +152,21 @@ impl Writer {
             old.entry(key).or_insert_with(|| before.map(|it| it.to_vec()));
         }
         Ok(())
+    }
+
+    /// Whether the node with this `key` is stored, or one of its descendants. `rlp` is its new value.
+    fn stores_subtrie(&self, key: &[u8], rlp: Option<&[u8]>) -> Result<bool, StorageError> {
+        /// A longer branch has at least 14 children, so it is probably stored.
+        const SHORT_BRANCH_BYTES: usize = 14 * 32;
+        // The search below would read the page of a stored node's first descendant, which no block has needed.
+        let is_likely = rlp.is_none_or(|rlp| rlp.len() > SHORT_BRANCH_BYTES);
+        if is_likely && self.batch.get(Table::Nodes, key)?.is_some() {
+            return Ok(true);
+        }
+        // A node's key is its path plus a terminator that is larger than every nibble. So the keys of its subtrie
+        // sort between the bare path and `key`.
+        let mut descendants = self.batch.range(Table::Nodes, &key[..key.len() - 1], key);
+        Ok(descendants.next().transpose()?.is_some())
     }
 
     /// Whether the node at `path` has so many leaves below it that it is stored.

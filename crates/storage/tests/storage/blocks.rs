@@ -15,7 +15,7 @@ use warpline_storage::{Database, DatabaseOptions, Durability, PlacedReceipt};
 
 use crate::common::{Step, address, append_after, as_one_file, commit, genesis, step};
 
-const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const OPTIONS: DatabaseOptions = DatabaseOptions::with_cache(16 << 20);
 
 /// A transaction and its receipt. Their types and lengths depend on `nonce`.
 fn executed(nonce: usize) -> (Recovered<Transaction>, Receipt) {

@@ -15,7 +15,7 @@ use crate::common::{
     Change, Step, append_after, assert_state, commit_all, dump, genesis, step, try_dump,
 };
 
-const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const OPTIONS: DatabaseOptions = DatabaseOptions::with_cache(16 << 20);
 const THOROUGH: DatabaseOptions = DatabaseOptions { check_integrity: true, ..OPTIONS };
 
 /// A new database, and blocks for it that change the same accounts.

@@ -12,7 +12,7 @@ use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_storage::{Database, DatabaseOptions, Durability, ExecutedBlock, StorageError};
 use warpline_trie::TrieUpdates;
 
-const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const OPTIONS: DatabaseOptions = DatabaseOptions::with_cache(16 << 20);
 
 /// Creates a database with these blocks. Returns the blocks, and all entries after each of them.
 fn chain(blocks: &[Changes]) -> (tempfile::TempDir, Database, Vec<Step>, Vec<Entries>) {

@@ -21,7 +21,7 @@ use crate::{
     power_loss::{Recording, after_crash},
 };
 
-const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const OPTIONS: DatabaseOptions = DatabaseOptions::with_cache(16 << 20);
 
 fn old_file() -> Vec<u8> {
     fs::read(sample("2a652f1/database").path().join("data/warpline.redb")).unwrap()
@@ -148,6 +148,7 @@ fn a_folder_keeps_its_schema_until_its_migration_is_complete() {
             for (name, bytes) in new_files.iter().take(count) {
                 if !copy.join(name).exists() {
                     let length = if is_cut { bytes.len() / 2 } else { bytes.len() };
+                    fs::create_dir_all(copy.join(name).parent().unwrap()).unwrap();
                     fs::write(copy.join(name), &bytes[..length]).unwrap();
                 }
             }

@@ -1,5 +1,7 @@
 //! Which trie nodes are stored, in tries that grow and shrink by thousands of leaves.
 
+use std::sync::Arc;
+
 use alloy_primitives::{Address, B256, U256, keccak256};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use warpline_primitives::{Account, AccountDiff, MemoryState, StateDiff, StateSource as _};
@@ -94,6 +96,30 @@ fn exactly_the_nodes_with_many_leaves_are_stored() {
             assert_nodes(&database, step);
         }
     }
+}
+
+#[test]
+fn a_proof_continues_earlier_work_unless_the_group_has_changed() {
+    let database = Database::in_memory(&genesis().0).unwrap();
+    let steps = blocks(&database);
+    commit_all(&database, &steps[..8]).unwrap();
+    let slots = [U256::from(7), U256::from(800)];
+    let prove = |number: u8, earlier_work| {
+        let state = database.view().unwrap().state_at(number.into()).unwrap();
+        let state = state.continuing(earlier_work);
+        let expected = full_trie(&steps[usize::from(number) - 1].state).proof(address(1), &slots);
+        assert_eq!(state.trie().proof(address(1), &slots).unwrap(), expected.unwrap());
+        Arc::new(state.rebuilt_tries().unwrap())
+    };
+    let first = prove(2, None);
+    let later = database.view().unwrap().state_at(2).unwrap().continuing(Some(first.clone()));
+    later.trie().account(address(2)).unwrap();
+    assert!(first.is_within(&later.rebuilt_tries().unwrap()), "it has the storage trie too");
+    assert!(!prove(3, Some(first.clone())).is_within(&first));
+    let mut writer = database.writer().unwrap();
+    writer.revert_to(5).unwrap();
+    writer.commit(Durability::Deferred).unwrap();
+    assert!(!prove(2, Some(first.clone())).is_within(&first));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::common::{Change, as_one_file, commit, dump, genesis, step};
 use redb::TableDefinition;
 use warpline_storage::{Database, DatabaseOptions, SCHEMA_VERSION, StorageError};
 
-const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const OPTIONS: DatabaseOptions = DatabaseOptions::with_cache(16 << 20);
 
 #[test]
 fn opening_needs_an_existing_database() {

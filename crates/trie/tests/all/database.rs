@@ -91,46 +91,6 @@ impl NodeSource for CountingSource {
     }
 }
 
-/// Offers the leaf of this account for each key.
-#[derive(Debug)]
-struct Guessing(Arc<CountingSource>, Account);
-
-impl NodeSource for Guessing {
-    fn node(
-        &self,
-        trie: TrieKey,
-        path: &Nibbles,
-        hash: B256,
-    ) -> Result<Option<Bytes>, NodeSourceError> {
-        self.0.node(trie, path, hash)
-    }
-
-    fn leaf(&self, _: TrieKey, _: B256) -> Option<Box<[u8]>> {
-        Some(warpline_trie::account_leaf(&self.1, warpline_trie::EMPTY_ROOT_HASH))
-    }
-}
-
-#[test]
-fn a_right_leaf_saves_a_read_and_a_wrong_one_changes_nothing() {
-    let with_nonce = |nonce| Account { nonce, ..Account::default() };
-    let accounts = || (0..500).map(|index| (address(index), with_nonce(1), []));
-    let (tables, mut whole) = (Arc::new(MemoryTables::new()), StateTrie::from_accounts(accounts()));
-    let first = whole.commit();
-    tables.write_state(accounts(), &first);
-    let mut diff = StateDiff::default();
-    (0..100).for_each(|index| diff.account_mut(address(index)).account = Some(with_nonce(2)));
-    let (expected, source) = (whole.applied(&diff).unwrap().commit(), CountingSource::new(tables));
-    let [right, wrong] = [1, 9].map(|nonce| {
-        let guessing = Arc::new(Guessing(source.clone(), with_nonce(nonce)));
-        assert_eq!(
-            StateTrie::from_source(first.root, guessing).applied(&diff).unwrap().commit(),
-            expected
-        );
-        source.take()
-    });
-    assert_eq!(wrong - right, 100);
-}
-
 /// The keys that a diff changes.
 fn keys(diff: &StateDiff) -> impl Iterator<Item = (Address, Vec<U256>)> {
     let keys = |(address, change): (&Address, &AccountDiff)| {

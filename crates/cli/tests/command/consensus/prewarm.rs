@@ -37,7 +37,7 @@ fn a_block_from_the_mempool_finds_its_trie_paths_in_memory() {
     let node = Driven::open(folder.path(), "node", &["--metrics", &metrics]);
     let proposer = Driven::open(folder.path(), "proposer", &[]);
     for number in 0..2 {
-        let before = count("trie_scans");
+        let before = count("trie_scanned_leaves");
         for nonce in 10 * number..10 * number + 10 {
             let payment = TxLegacy {
                 chain_id: Some(7),
@@ -55,10 +55,11 @@ fn a_block_from_the_mempool_finds_its_trie_paths_in_memory() {
             }
             wait_until("the payment is prewarmed", || count("prewarmed_transactions") > nonce);
         }
-        let (early, block) = (count("trie_scans"), proposer.make(&node.hash("latest"), number + 1));
+        let (early, block) =
+            (count("trie_scanned_leaves"), proposer.make(&node.hash("latest"), number + 1));
         assert_eq!([node.send(&block), node.choose(&block, None)], ["VALID"; 2]);
         assert!(early > before);
-        assert_eq!(count("trie_scans"), early);
+        assert_eq!(count("trie_scanned_leaves"), early);
     }
     assert_eq!(count("transactions"), 20, "only the blocks count as executed");
 }

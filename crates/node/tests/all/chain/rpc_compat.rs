@@ -14,7 +14,7 @@ fn an_exported_chain_equals_the_imported_file() {
     let folder = warpline_testkit::shared_data("rpc-compat");
     let genesis = ChainSource::Json(fs::read(folder.join("genesis.json")).unwrap());
     let directory = tempfile::tempdir().unwrap();
-    let options = DatabaseOptions { cache_bytes: 64 << 20, check_integrity: false };
+    let options = DatabaseOptions::with_cache(64 << 20);
     let genesis = genesis.genesis_block().unwrap();
     drop(Database::create(directory.path(), &genesis, options).unwrap());
     let engine = EngineConfig::with_threads(2);

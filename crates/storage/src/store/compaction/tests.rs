@@ -9,7 +9,7 @@ use crate::{
         MAX_KEY,
         batch::Rows,
         compactor::{Compactor, has_room},
-        tree::{Snapshot, Tree, TreeOptions},
+        tree::{Commit, Snapshot, Tree, TreeOptions},
     },
     tables::{Table, history_key},
 };
@@ -28,7 +28,7 @@ struct Model {
 impl Model {
     fn new(seed: u64) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        Tree::create(folder.path()).unwrap();
+        Tree::create(folder.path(), Layout::Rows).unwrap();
         let tree = Tree::open(folder.path(), TreeOptions::SMALL).unwrap();
         Self {
             folder,
@@ -76,7 +76,7 @@ impl Model {
 
     fn flush(&mut self, old: usize) {
         let rows = self.block(old);
-        self.tree.flush(rows, &|_| None).unwrap();
+        self.tree.flush(Commit { rows, ..Commit::default() }, &|_| None).unwrap();
     }
 
     /// Takes a step of a random merge, if one is due.
@@ -91,7 +91,7 @@ impl Model {
     }
 
     fn is_merging(&self) -> bool {
-        self.tree.runs().0.iter().flatten().any(|run| !run.start.is_empty())
+        self.tree.runs().families.iter().flatten().any(|run| !run.start.is_empty())
     }
 
     fn files_on_disk(&self) -> usize {
@@ -136,7 +136,7 @@ fn reads_agree_with_a_map_across_commits_unfinished_merges_and_restarts() {
             for _ in 0..3 {
                 for _ in 0..model.dice.random_range(0..4) {
                     let rows = model.block(old);
-                    model.tree.write(rows);
+                    model.tree.write(Commit { rows, ..Commit::default() });
                 }
                 snapshots.push((model.tree.snapshot(), model.expected.clone()));
                 model.flush(old);
@@ -168,7 +168,7 @@ fn concurrent_merges_keep_the_newest_values_and_a_full_one_drops_all_tombstones(
     assert_entries(&model.tree.snapshot(), &model.expected);
     compactor.merge_all(|| {}).unwrap();
     let stored: u64 =
-        model.tree.runs().files().values().map(|it| it.table.metadata.item_count).sum();
+        model.tree.runs().files().values().map(|it| it.rows().metadata.item_count).sum();
     assert_eq!(stored, model.expected.values().flatten().count() as u64);
 }
 
@@ -182,7 +182,7 @@ fn a_sealed_run_is_neither_rewritten_nor_read_for_later_blocks() {
         let runs = model.tree.runs();
         for run in runs.of(Family::History).iter().filter(|run| run.bytes() >= SEALED_BYTES) {
             for file in run.files.iter().filter(|file| sealed.insert(file.entry.id)) {
-                std::fs::write(&*file.table.path, "").unwrap();
+                std::fs::write(file.path(), "").unwrap();
             }
         }
     }
@@ -199,12 +199,14 @@ fn a_sealed_run_is_neither_rewritten_nor_read_for_later_blocks() {
 #[test]
 fn rewriting_and_the_number_of_runs_stay_low_up_to_a_terabyte() {
     let mut dice = StdRng::seed_from_u64(6);
-    for (family, most_rewrites, most_runs) in [(Family::State, 26, 15), (Family::History, 5, 70)] {
+    for (family, most_rewrites, most_runs) in
+        [(Family::State, 26, 15), (Family::History, 5, 70), (Family::Pages, 15, 20)]
+    {
         let mut sizes = Vec::new();
         let mut rewritten = 0;
         for _ in 0..170_000 {
             sizes.insert(0, dice.random_range(5 * MIB..7 * MIB));
-            while let Some(count) = due_inputs(family, sizes.iter().copied()) {
+            while let Some(count) = due_inputs(family, sizes.iter().copied(), true) {
                 let merged: u64 = sizes.drain(..count).sum();
                 sizes.insert(0, merged);
                 rewritten += merged;
@@ -244,8 +246,10 @@ fn the_levels_of_lsm_tree_open_and_an_older_release_finds_the_newest_state() {
         model.flush(6);
         model.step();
         let old = model.old_tree();
-        for ((table, key), value) in
-            model.expected.iter().filter(|it| Family::of(it.0.0) == Family::State && it.1.is_some())
+        for ((table, key), value) in model
+            .expected
+            .iter()
+            .filter(|it| Layout::Rows.family_of(it.0.0) == Family::State && it.1.is_some())
         {
             let found = old.get([&[*table as u8], &**key].concat(), SeqNo::MAX).unwrap();
             assert_eq!(found.as_deref(), value.as_deref());
@@ -259,7 +263,7 @@ fn a_merge_names_a_file_whose_table_of_contents_has_rotted() {
         let mut model = Model::new(9);
         (0..MIN_INPUTS).for_each(|_| model.flush(0));
         let runs = model.tree.runs();
-        let path = &*runs.of(Family::State)[0].files[0].table.path;
+        let path = runs.of(Family::State)[0].files[0].path();
         let mut bytes = std::fs::read(path).unwrap();
         *bytes.iter_mut().nth_back(from_end).unwrap() ^= 0x40;
         std::fs::write(path, bytes).unwrap();

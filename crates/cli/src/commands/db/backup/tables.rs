@@ -69,8 +69,8 @@ pub(super) fn copy(
         let modified = file.metadata()?.modified()?;
         let is_same =
             |it: fs::Metadata| it.len() == *length && it.modified().ok() == Some(modified);
-        let is_final =
-            name.starts_with("tree/tables/") || name.ends_with(".seg") && !growing.contains(&name);
+        let is_sorted_file = name.starts_with("tree/tables/") || name.starts_with("tree/pages/");
+        let is_final = is_sorted_file || name.ends_with(".seg") && !growing.contains(&name);
         if let Some(old) =
             base.map(path).filter(|it| is_final && fs::metadata(it).is_ok_and(is_same))
         {
