@@ -1,4 +1,4 @@
-//! The one cache of values that methods derive from a block, such as its tips or its decoded logs.
+//! The one cache of values that methods derive from a block, such as its tips, its decoded logs or its tries.
 //!
 //! The key has the block's hash, so a reorganisation or a revert needs no hook: the entries of a removed block are no
 //! longer asked for, and leave when others need their room.
@@ -96,15 +96,39 @@ impl DerivedCache {
         block: BlockNumHash,
         derive: impl FnOnce() -> Result<T, RpcError>,
     ) -> Result<Arc<T>, RpcError> {
-        T::require_source(view, block.number)?;
-        let key = Key { kind: TypeId::of::<T>(), chain: view.instance(), block };
-        if let Some(value) = self.0.get(&key).and_then(|entry| entry.value.downcast().ok()) {
-            return Ok(value);
+        match self.find(view, block)? {
+            Some(value) => Ok(value),
+            None => Ok(self.insert(view, block, derive()?)),
         }
-        let value = Arc::new(derive()?);
+    }
+
+    /// The first half of [`get`](Self::get), for a value that calls extend.
+    pub(super) fn find<T: Derived>(
+        &self,
+        view: &ChainView,
+        block: BlockNumHash,
+    ) -> Result<Option<Arc<T>>, StorageError> {
+        T::require_source(view, block.number)?;
+        Ok(self.0.get(&Key::of::<T>(view, block)).and_then(|entry| entry.value.downcast().ok()))
+    }
+
+    /// Adds or replaces the value for `block`.
+    pub(super) fn insert<T: Derived>(
+        &self,
+        view: &ChainView,
+        block: BlockNumHash,
+        value: T,
+    ) -> Arc<T> {
         let bytes = ENTRY_BYTES + size_of::<T>() + value.heap_bytes();
-        self.0.insert(key, Entry { value: Arc::<T>::clone(&value), bytes });
-        Ok(value)
+        let value = Arc::new(value);
+        self.0.insert(Key::of::<T>(view, block), Entry { value: Arc::<T>::clone(&value), bytes });
+        value
+    }
+}
+
+impl Key {
+    fn of<T: Derived>(view: &ChainView, block: BlockNumHash) -> Self {
+        Self { kind: TypeId::of::<T>(), chain: view.instance(), block }
     }
 }
 
