@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from harness.engine import SECRET, Client
 from harness.net import result_of
-from harness.processes import await_idle, peak_kib, run, spawn
+from harness.processes import await_idle, peak_kib, processor_s, run, spawn
 from harness.waiting import until
 
 START_S = 600
@@ -40,6 +41,9 @@ class Program:
 
     def init(self, data: Path, genesis: Path) -> list[str]:
         return self.command("init", data, *(["--chain"] if self.is_reth else []), genesis)
+
+    def importing(self, data: Path, genesis: Path, blocks: Path) -> list[str]:
+        return self.command("import", data, *(["--chain", genesis, "--fail-on-invalid-block"] if self.is_reth else []), blocks)
 
 
 @dataclass
@@ -100,6 +104,13 @@ class Node:
         """Sends the transactions of a block to the mempool. Returns how many of them the node refuses."""
         calls = [("eth_sendRawTransaction", [it]) for it in json.loads(payload)["params"][0]["transactions"]]
         return sum("error" in it for start in range(0, len(calls), 100) for it in self.rpc.batch(calls[start : start + 100]))
+
+    def stop(self) -> float:
+        """Lets the node write all its blocks and end. Returns the processor seconds of its whole life."""
+        os.kill(self.pid, signal.SIGTERM)
+        # The clock of the process stays readable until its parent collects the status.
+        os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOWAIT)
+        return processor_s(self.pid)
 
     def peak_mib(self) -> int:
         return peak_kib(self.pid) // 1024

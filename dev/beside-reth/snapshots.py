@@ -17,13 +17,14 @@ LEAST_GAS = 5_000_000
 # crates/replay/src/capture defines the format. This start means version 1, with zstd.
 CAPTURE_START, CAPTURE_HEAD_BYTES = b"\x89WLCAP\r\n\0\1\1", 67
 # Indices in a header.
-BENEFICIARY, NUMBER, TIMESTAMP, RANDAO = 2, 8, 11, 13
+BENEFICIARY, NUMBER, GAS_USED, TIMESTAMP, RANDAO = 2, 8, 10, 11, 13
 BLOB_TYPE = 3
 
 
 @dataclass
 class Snapshot:
     number: int
+    gas: int
     # As in the Engine API.
     attributes: dict[str, str]
     transactions: list[bytes]
@@ -71,7 +72,20 @@ def decode(capture: bytes, program: str) -> Snapshot:
     # A block has no blobs, and the later transactions of such a sender would have a gap in their nonces.
     left_out = {sender_of(it) for it in transactions if it[0] == BLOB_TYPE}
     attributes = {"timestamp": quantity(header[TIMESTAMP]), "suggestedFeeRecipient": text(header[BENEFICIARY]), "prevRandao": text(header[RANDAO])}
-    return Snapshot(int.from_bytes(header[NUMBER]), attributes, [it for it in transactions if sender_of(it) not in left_out], alloc)
+    kept = [it for it in transactions if sender_of(it) not in left_out]
+    return Snapshot(int.from_bytes(header[NUMBER]), int.from_bytes(header[GAS_USED]), attributes, kept, alloc)
+
+
+def in_groups(snapshots: list[Snapshot], gas: int) -> list[list[Snapshot]]:
+    """Consecutive blocks that have at least this much gas together. A remainder with less than half of it joins the last group."""
+    groups = list[list[Snapshot]]()
+    for snapshot in sorted(snapshots, key=lambda block: block.number):
+        if not groups or sum(block.gas for block in groups[-1]) >= gas:
+            groups.append([])
+        groups[-1].append(snapshot)
+    if len(groups) > 1 and 2 * sum(block.gas for block in groups[-1]) < gas:
+        groups[-2:] = [groups[-2] + groups[-1]]
+    return groups
 
 
 def snapshots_in(folder: Path, program: str) -> list[Snapshot]:

@@ -38,6 +38,7 @@ class World:
         self.holders = [it.address for it in self.users] + [address_of(words(it)) for it in range(idle)]
         self.alloc: dict[str, Any] = {it: {"balance": hex(PLENTY)} for it in self.holders}
         self.coins: list[str] = []
+        self.payees = self.holders
         self.deploy(TOKEN, USDT, {entry(USDT_BALANCES, it): 10**12 for it in self.holders})
 
     def deploy(self, address: str, original: str, slots: dict[Any, Any]) -> None:
@@ -62,9 +63,13 @@ class World:
         kinds = self.random.choices([self.transfer, self.swap, self.pay], [3, 5, 2] if self.coins else [1, 0, 0], k=count)
         return [kind(user) for kind, user in zip(kinds, self.random.sample(self.users, count), strict=True)]
 
-    def transfer(self, user: Signer) -> bytes:
-        """A tenth go to a new holder."""
-        to = self.random.choice(self.holders) if self.random.randrange(10) else self.random.randbytes(20)
+    def cold_block(self, count: int) -> list[bytes]:
+        """Transactions that each touch a random part of the state. Two thirds give tokens to a new holder, and the others are payments."""
+        users = self.random.sample(self.users, count)
+        return [self.transfer(user, new_share=1) if self.random.randrange(3) else self.pay(user) for user in users]
+
+    def transfer(self, user: Signer, new_share: float = 0.1) -> bytes:
+        to = self.random.randbytes(20) if self.random.random() < new_share else self.random.choice(self.holders)
         return user.send(self.chain_id, TOKEN, 90_000 * self.gas_factor, TRANSFER + words(to, self.random.randint(1, 999)))
 
     def swap(self, user: Signer) -> bytes:
@@ -74,9 +79,12 @@ class World:
         return user.send(self.chain_id, ROUTER, 200_000 * self.gas_factor, SWAP + arguments)
 
     def pay(self, user: Signer) -> bytes:
-        return user.send(self.chain_id, self.random.choice(self.holders), 21_000, value=1)
+        return user.send(self.chain_id, self.random.choice(self.payees), 21_000, value=1)
 
     def evaluate_point(self) -> bytes:
-        """Proves that the zero polynomial is zero (EIP-4844). Its commitment and the proof are the point at infinity."""
+        """Proves that the zero polynomial is zero (EIP-4844). Its commitment and the proof are the point at infinity.
+
+        reth loads the KZG setup at its first point evaluation, which takes seconds once in a process.
+        """
         point = b"\xc0" + bytes(47)
         return self.users[0].send(self.chain_id, POINT_EVALUATION, 100_000, words(b"\1" + hashlib.sha256(point).digest()[1:], 0, 0) + 2 * point)
