@@ -32,6 +32,7 @@ BLOCK_GAS = 30_000_000
 AGING_BLOCKS, BLOCKS_BETWEEN = 100, 20
 COLD_TRANSACTIONS = 700
 PAYMENT_BLOCKS = 40
+TRANSFER_GAS = 21_000
 # The transactions of a block, and those of its attributes that are not the usual ones.
 Body = tuple[list[bytes], dict[str, str]]
 
@@ -187,7 +188,11 @@ class Chains:
             genesis = self.genesis("osaka", 4242, 240_000_000, {FUNDED: {"balance": hex(10**27)}})
             bodies: list[Body] = [([], {})]
             gas = 0
-            for transaction, used in self.recorded_load(genesis):
+            recorded = list(self.recorded_load(genesis))
+            # The load ends with plain transfers, which return its coins.
+            while recorded[-1][1] == TRANSFER_GAS:
+                recorded.pop()
+            for transaction, used in recorded:
                 if gas >= BLOCK_GAS:
                     bodies.append(([], {}))
                     gas = 0
