@@ -27,12 +27,8 @@ use crate::{
     codec::{DecodeError, raw_item},
     read_costs,
     store::Tables as _,
-    tables::{Table, history_key, leaf_keys, node_key, trailing_hash},
+    tables::{MAX_UNSTORED_LEAVES, Table, history_key, leaf_keys, node_key, trailing_hash},
 };
-
-/// Largest number of leaves below a node that is not stored. Making such a node takes a hash for each
-/// leaf, and storing it a write.
-pub(crate) const MAX_UNSTORED_LEAVES: usize = 32;
 
 /// The first byte of a version that has the whole old node.
 const FULL: u8 = 0;

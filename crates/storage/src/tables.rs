@@ -31,6 +31,10 @@ pub(crate) const FILE_NAME: &str = "warpline.redb";
 /// Name of the folder with the tables, beside that file.
 pub(crate) const FOLDER_NAME: &str = "warpline.db";
 
+/// Largest number of leaves below a [node](crate::nodes) that is not stored. Making such a node takes a hash for each
+/// leaf, and storing it a write.
+pub(crate) const MAX_UNSTORED_LEAVES: usize = 32;
+
 /// Key of the number of the head in [`Table::Internal`].
 pub(crate) const HEAD: &[u8] = b"head";
 /// Key in the table `meta` of the last block that was fsynced to the write-ahead log before a

@@ -10,10 +10,9 @@ use warpline_trie::{NodeUpdates, TrieKey};
 
 use super::{ExecutedBlock, Writer};
 use crate::{
-    StorageError,
-    nodes::{self, MAX_UNSTORED_LEAVES},
+    StorageError, nodes,
     store::Tables as _,
-    tables::{Table, bounds, history_key, leaf_keys, node_key},
+    tables::{MAX_UNSTORED_LEAVES, Table, bounds, history_key, leaf_keys, node_key},
     threads,
 };
 

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use super::{Page, Place, page};
-use crate::{nodes::MAX_UNSTORED_LEAVES, tables::Table};
+use crate::tables::{MAX_UNSTORED_LEAVES, Table};
 
 /// A cut leaves at least this many bytes on each side. Smaller pages would enlarge the indices in memory, and larger
 /// ones the write of each change. One full branch is a page of its own.

@@ -10,7 +10,6 @@ use warpline_trie::{Nibbles, TrieKey};
 use super::*;
 use crate::{
     ReadCosts,
-    nodes::MAX_UNSTORED_LEAVES,
     store::{
         MAX_KEY,
         batch::Rows,
@@ -19,7 +18,7 @@ use crate::{
         runs::Layout,
         tree::{Commit, Row, Snapshot, Tree, TreeOptions},
     },
-    tables::{leaf_keys, node_key, slot_key},
+    tables::{MAX_UNSTORED_LEAVES, leaf_keys, node_key, slot_key},
 };
 
 type Key = (Table, Vec<u8>);

@@ -9,7 +9,7 @@ use alloy_trie::{
     nodes::{BranchNodeRef, ExtensionNodeRef, LeafNodeRef, RlpNode},
 };
 
-use crate::nodes::MAX_UNSTORED_LEAVES;
+use crate::tables::MAX_UNSTORED_LEAVES;
 
 /// Receives the path and the RLP of each node that the database stores.
 pub(super) type NodeSink<'s> = &'s mut dyn FnMut(Nibbles, &[u8]);
