@@ -87,7 +87,7 @@ impl UnflushedPages {
             pages = newest(sources).map(|page| page.expect("no source reads a file")).collect();
         }
         let mut index = Index::default();
-        pages.iter().for_each(|page| index.push(page.start, page.end, 1));
+        pages.iter().for_each(|page| index.push(page.start, page.end, 1, 0));
         self.lists.insert(0, Arc::new(PageList { index: index.finish(), pages }));
     }
 

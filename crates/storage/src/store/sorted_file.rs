@@ -30,7 +30,7 @@ const ROW_CACHE_DIVISOR: usize = 4;
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     cache: Arc<Cache>,
-    pub(super) page_cache: Arc<PageCache>,
+    page_cache: Arc<PageCache>,
     descriptors: Arc<DescriptorTable>,
     next_id: AtomicU64,
     retired_bytes: Arc<AtomicU64>,

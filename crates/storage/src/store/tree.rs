@@ -234,12 +234,7 @@ impl Tree {
             .iter()
             .filter(|(id, _)| !kept.contains_key(id))
             .for_each(|(_, file)| file.retire());
-        let page_files = old.of(Family::Pages).iter().flat_map(|run| &run.files);
-        let mut retired = Vec::from_iter(page_files.map(|file| file.entry.id));
-        retired.retain(|id| !kept.contains_key(id));
-        retired.sort_unstable();
         *self.runs.lock() = Arc::new(new);
-        self.folder.page_cache.forget(&retired);
         Ok(())
     }
 

@@ -4,7 +4,10 @@
 
 use std::ops::Range;
 
-use super::{Page, Place, page};
+use super::{
+    Page, Place,
+    page::{self, Origin},
+};
 use crate::tables::{MAX_UNSTORED_LEAVES, Table};
 
 /// A cut leaves at least this many bytes on each side. Smaller pages would enlarge the indices in memory, and larger
@@ -70,8 +73,7 @@ impl Cutter {
         let before = pages.len();
         let first = self.cut(self.rows.len(), Some(end), pages);
         pages.push(self.page(first..self.rows.len(), self.start, end));
-        // Blocks change few rows of a page, and read them again. A long stream of new rows would only fill the cache.
-        pages[before..].iter_mut().for_each(|page| page.is_hot = true);
+        pages[before..].iter_mut().for_each(|page| page.origin = Origin::Change);
         self.start = end;
         self.rows.clear();
         self.bytes.clear();
@@ -150,6 +152,6 @@ impl Cutter {
             page::append(&mut self.page, previous, key, &self.bytes[row.value.clone()]);
             previous = key;
         }
-        Page { start, end, bytes: self.page[..].into(), is_hot: false }
+        Page { start, end, bytes: self.page[..].into(), origin: Origin::Stream }
     }
 }

@@ -26,7 +26,7 @@ use smallvec::{SmallVec, smallvec};
 use warpline_format::disk;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::{Page, PageSource, Place, index::Index};
+use super::{Page, PageSource, Place, index::Index, page::Origin};
 use crate::{StorageError, read_costs, store::faults::Faults};
 
 pub(in crate::store) const MAGIC: &[u8] = b"WLPAGES1";
@@ -35,13 +35,14 @@ const TRAILER_BYTES: usize = 16;
 /// The buffer for a sequential read or write.
 const BUFFER_BYTES: usize = 256 << 10;
 /// The memory of a cached page without its bytes.
-const ENTRY_BYTES: usize = 96;
+const ENTRY_BYTES: usize = 128;
 const USUAL_PAGE_BYTES: usize = 640;
 /// Upper bound on the entries that a new cache preallocates.
 const MAX_RESERVED: usize = 1 << 18;
 
-/// The number of a file, and a slot of its index. Files never change, so no cached page becomes wrong.
-type CacheKey = (u64, usize);
+/// The start of a page, and its [generation](Origin::File). A file has one page for each start, and never changes, so no
+/// cached page becomes wrong. A merge keeps both, so it leaves the cache as warm as it was.
+type CacheKey = (Place, u32);
 
 /// The cached pages and the open files of a tree.
 pub(in crate::store) struct PageCache {
@@ -68,13 +69,6 @@ impl PageCache {
         // Preallocate, because a rehash would stall the execution of a block.
         pages.reserve(count.min(MAX_RESERVED));
         Self { pages, open_files: Cache::new(open_files), faults }
-    }
-
-    /// Removes the pages of the files with these sorted numbers.
-    pub(in crate::store) fn forget(&self, files: &[u64]) {
-        if !files.is_empty() {
-            self.pages.retain(|(file, _), _| files.binary_search(file).is_err());
-        }
     }
 }
 
@@ -118,23 +112,28 @@ impl PageFile {
 
     /// The page in `slot`, which the cache then keeps.
     pub(super) fn cached(&self, slot: usize) -> Result<Arc<[u8]>, StorageError> {
-        if let Some(page) = self.cache.pages.get(&(self.id, slot)) {
+        let key = self.cache_key(slot);
+        if let Some(page) = self.cache.pages.get(&key) {
             return Ok(page);
         }
         let page = self.read(slot)?;
-        self.cache.pages.insert((self.id, slot), Arc::clone(&page));
+        self.cache.pages.insert(key, Arc::clone(&page));
         Ok(page)
     }
 
     /// The page in `slot`, without a change of the cache.
     pub(super) fn peek(&self, slot: usize) -> Result<Arc<[u8]>, StorageError> {
-        self.cache.pages.peek(&(self.id, slot)).map_or_else(|| self.read(slot), Ok)
+        self.cache.pages.peek(&self.cache_key(slot)).map_or_else(|| self.read(slot), Ok)
     }
 
     /// The page in `slot`, which leaves the cache.
     pub(super) fn take(&self, slot: usize) -> Result<Arc<[u8]>, StorageError> {
-        let cached = self.cache.pages.remove(&(self.id, slot));
+        let cached = self.cache.pages.remove(&self.cache_key(slot));
         cached.map_or_else(|| self.read(slot), |(_, page)| Ok(page))
+    }
+
+    fn cache_key(&self, slot: usize) -> CacheKey {
+        (self.index.boundary(slot), self.index.generation(slot))
     }
 
     fn read(&self, slot: usize) -> Result<Arc<[u8]>, StorageError> {
@@ -183,7 +182,7 @@ impl PageFile {
                     start: self.index.boundary(slot),
                     end: self.index.boundary(slot + 1),
                     bytes: self.read_with(slot, |stored, _| input.read_exact(stored))?,
-                    is_hot: self.cache.pages.contains_key(&(self.id, slot)),
+                    origin: Origin::File { generation: self.index.generation(slot) },
                 })
             })),
         }
@@ -284,9 +283,14 @@ impl PageWriter {
         self.output.write_all(&page.bytes)?;
         self.output.write_all(&checksum(&page.bytes, self.index.total_length()))?;
         let length = u32::try_from(page.bytes.len() + CHECKSUM_BYTES).map_err(io::Error::other)?;
-        self.index.push(page.start, page.end, length);
-        if page.is_hot {
-            self.cache.pages.insert((self.id, self.index.slots() - 1), page.bytes);
+        // A listed file's number is at least that of its generations, so a new file's number is no generation yet.
+        let generation = match page.origin {
+            Origin::File { generation } => generation,
+            Origin::Change | Origin::Stream => u32::try_from(self.id).map_err(io::Error::other)?,
+        };
+        self.index.push(page.start, page.end, length, generation);
+        if matches!(page.origin, Origin::Change) {
+            self.cache.pages.insert((page.start, generation), page.bytes);
         }
         Ok(())
     }

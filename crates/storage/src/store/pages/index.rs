@@ -12,7 +12,7 @@ const MIN_CELLS: usize = 8;
 /// The sorted boundaries of some pages. The *slot* `n` is the range from boundary `n` up to the next one. It has a page,
 /// or is a gap between two pages.
 ///
-/// A boundary takes 13 bytes, and the first one in a trie 44 more.
+/// A boundary takes 17 bytes, and the first one in a trie 44 more.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     owners: Vec<Owner>,
@@ -24,11 +24,12 @@ pub(super) struct Index {
 }
 
 #[derive(Clone, Copy, Debug)]
-#[repr(C, packed(4))]
 struct Boundary {
     position: u64,
     /// The total length of the pages before it. A gap has the length 0.
     offset: u32,
+    /// The [generation](super::page::Origin) of the page that starts here.
+    generation: u32,
 }
 
 /// The positions of one owner, divided into *cells* of equal width.
@@ -44,7 +45,7 @@ struct Cells {
 
 impl Index {
     /// Adds a page after all others. `length` must not be 0.
-    pub(super) fn push(&mut self, start: Place, end: Place, length: u32) {
+    pub(super) fn push(&mut self, start: Place, end: Place, length: u32, generation: u32) {
         let total = self.total_length();
         let last = self.owners.last().zip(self.boundaries.last());
         let last = last.map(|(&owner, boundary)| Place { owner, position: boundary.position });
@@ -52,6 +53,7 @@ impl Index {
         if last != Some(start) {
             self.push_boundary(start, total);
         }
+        self.boundaries.last_mut().expect("the start is a boundary").generation = generation;
         self.push_boundary(end, total.checked_add(length).expect("a file has less than 4 GiB"));
     }
 
@@ -60,7 +62,7 @@ impl Index {
             self.owners.push(place.owner);
             self.firsts.push(narrow(self.boundaries.len()));
         }
-        self.boundaries.push(Boundary { position: place.position, offset });
+        self.boundaries.push(Boundary { position: place.position, offset, generation: 0 });
     }
 
     /// Prepares the searches, after the last page.
@@ -93,6 +95,10 @@ impl Index {
         self.boundaries[slot].offset..self.boundaries[slot + 1].offset
     }
 
+    pub(super) fn generation(&self, slot: usize) -> u32 {
+        self.boundaries[slot].generation
+    }
+
     pub(super) fn boundary(&self, number: usize) -> Place {
         let owner = self.firsts.partition_point(|first| *first as usize <= number) - 1;
         Place { owner: self.owners[owner], position: self.boundaries[number].position }
@@ -117,7 +123,7 @@ impl Index {
                 numbers.end = self.cells[cell + 1] as usize;
             }
         }
-        let is_reached = |boundary: &Boundary| { boundary.position } <= place.position;
+        let is_reached = |boundary: &Boundary| boundary.position <= place.position;
         numbers.start + self.boundaries[numbers].partition_point(is_reached)
     }
 
@@ -139,16 +145,18 @@ impl Index {
         })
     }
 
-    /// The numbers of owners and of boundaries, and then the owners, the positions, the first boundaries and the offsets.
-    /// All numbers are little-endian.
+    /// The numbers of owners and of boundaries, and then the owners, the positions, the first boundaries, the offsets and
+    /// the generations. All numbers are little-endian.
     pub(super) fn encode(&self) -> Vec<u8> {
         let lengths = [self.owners.len() as u64, self.boundaries.len() as u64];
         let owners = self.owners.iter().flat_map(|owner| owner.0);
         let positions = self.boundaries.iter().map(|boundary| boundary.position);
         let offsets = self.boundaries.iter().map(|boundary| boundary.offset);
+        let generations = self.boundaries.iter().map(|boundary| boundary.generation);
+        let short = self.firsts.iter().copied().chain(offsets).chain(generations);
         let long = lengths.into_iter().chain(owners).chain(positions);
         let mut bytes = Vec::from_iter(long.flat_map(u64::to_le_bytes));
-        bytes.extend(self.firsts.iter().copied().chain(offsets).flat_map(u32::to_le_bytes));
+        bytes.extend(short.flat_map(u32::to_le_bytes));
         bytes
     }
 
@@ -161,11 +169,12 @@ impl Index {
         let positions = take(&mut bytes, boundaries)?.map(u64::from_le_bytes);
         let firsts = take(&mut bytes, owners)?.map(u32::from_le_bytes);
         let offsets = take(&mut bytes, boundaries)?.map(u32::from_le_bytes);
+        let generations = take(&mut bytes, boundaries)?.map(u32::from_le_bytes);
         let index = Self {
             owners: Vec::from_iter(words).as_chunks().0.iter().copied().map(Owner).collect(),
             firsts: firsts.collect(),
-            boundaries: (positions.zip(offsets))
-                .map(|(position, offset)| Boundary { position, offset })
+            boundaries: (positions.zip(offsets).zip(generations))
+                .map(|((position, offset), generation)| Boundary { position, offset, generation })
                 .collect(),
             cells: Vec::new(),
         };
@@ -215,7 +224,7 @@ mod tests {
             let pages = places.windows(2).filter(|pair| pair[0].position % 3 != 0);
             let pages = Vec::from_iter(pages.map(|pair| pair[0]..pair[1]));
             let mut index = Index::default();
-            pages.iter().for_each(|page| index.push(page.start, page.end, 1));
+            pages.iter().for_each(|page| index.push(page.start, page.end, 1, 0));
             let index = Index::decode(&index.encode()).unwrap();
             for near in places {
                 for position in [0, near.position.saturating_sub(1), near.position, u64::MAX] {

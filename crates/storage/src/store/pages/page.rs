@@ -21,8 +21,18 @@ pub(in crate::store) struct Page {
     /// The first place after the page.
     pub(in crate::store) end: Place,
     pub(in crate::store) bytes: Arc<[u8]>,
-    /// Whether the cache should get the page when a file does.
-    pub(in crate::store) is_hot: bool,
+    pub(super) origin: Origin,
+}
+
+/// Where a page comes from.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    /// A change of a few rows. Blocks will probably read the page again, so the cache gets it when a file does.
+    Change,
+    /// A long stream of new rows, which would only fill the cache.
+    Stream,
+    /// A merge copies it. The *generation* is the number of the first file that had the page.
+    File { generation: u32 },
 }
 
 impl Page {

@@ -3,7 +3,7 @@
 use crate::tables::Table;
 
 /// A table, and for a storage trie the hashed address of its account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Owner(pub(super) [u64; Owner::WORDS]);
 
 impl Owner {
@@ -13,7 +13,7 @@ impl Owner {
 /// The start of a key. Places have the order of their keys, and all keys of one place are in one page.
 ///
 /// Keys are hashes, or paths to hashes. So only a long search for such keys can make one page large.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::store) struct Place {
     pub(super) owner: Owner,
     /// The first 16 nibbles of the key within its trie. They are spread evenly, which speeds up a search.

@@ -235,6 +235,28 @@ fn one_read_gives_a_key_and_its_subtree_at_any_age() {
 }
 
 #[test]
+fn a_merge_leaves_the_cache_warm() {
+    let mut model = Model::new(7, Layout::Pages);
+    for _ in 0..4 {
+        model.add_hashed(300);
+        model.flush();
+    }
+    model.restart();
+    let reads = |model: &Model| {
+        let snapshot = model.tree.snapshot();
+        ReadCosts::take();
+        for ((table, key), value) in &model.expected {
+            assert_eq!(snapshot.get(*table, key).unwrap().as_deref(), Some(&value[..]));
+        }
+        ReadCosts::take().uncached
+    };
+    assert!(reads(&model) > 0);
+    while model.step() {}
+    assert_eq!(model.tree.runs().of(Family::Pages).len(), 1);
+    assert_eq!(reads(&model), 0);
+}
+
+#[test]
 fn removed_rows_give_their_space_and_their_pages_back() {
     let mut model = Model::new(4, Layout::Pages);
     model.add_hashed(4000);
