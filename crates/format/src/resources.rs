@@ -86,7 +86,7 @@ impl FileShares {
 
     fn of(limit: usize) -> Self {
         let share = |divisor: usize, most| (limit / divisor).clamp(1, most);
-        let (tree, segments, private_port) = (share(8, 2048), share(32, 128), share(32, 1024));
+        let (tree, segments, private_port) = (share(8, 1024), share(32, 128), share(32, 1024));
         let reserved = tree + 2 * segments + 3 * private_port + share(6, 512);
         Self { tree, segments, private_port, clients: limit.saturating_sub(reserved).max(1) }
     }

@@ -190,7 +190,7 @@ fn a_node_from_a_snapshot_follows_makes_blocks_and_admits_what_it_lacks() {
     assert_refused(folder, "import chain.rlp --datadir new", "has started from a snapshot");
     assert_refused(folder, "db snapshot early --block 299 --datadir new", "is pruned");
     // Earlier releases read no schema after 3.
-    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000008\""));
+    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000009\""));
 }
 
 #[test]

@@ -124,7 +124,7 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     assert!(world.peg(&next).starts_with("These sequencers sign from block 9000000"));
     drop(new);
     output(folder, "db check --datadir new");
-    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000008\""));
+    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000009\""));
 }
 
 #[tokio::test(flavor = "multi_thread")]
