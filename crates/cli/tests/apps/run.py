@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs applications from npm and PyPI on `warpline dev`, on sequencers and through followers. Needs Node.js 22.
+"""Runs applications from npm and PyPI on `warpline dev`, on sequencers and through followers. Needs Node.js 26.
 
 Each script in `project` gets a new chain, and knows only its URL.
 """
@@ -163,8 +163,8 @@ def main() -> None:
         parser.error(f"there is no application {min(unknown)}: choose from {', '.join(APPS)}")
     if not shutil.which(program):
         parser.error(f"{program} is no program")
-    if not shutil.which("node") or int(run("node", "--print", "parseInt(process.versions.node)", env=ENVIRONMENT)) < 22:
-        parser.error("install Node.js 22 or later")
+    if not shutil.which("node") or int(run("node", "--print", "parseInt(process.versions.node)", env=ENVIRONMENT)) < 26:
+        parser.error("install Node.js 26 or later")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("w") as lock:
