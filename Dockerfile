@@ -1,6 +1,6 @@
 # docker build --build-arg WARPLINE_COMMIT=$(git rev-parse --short=7 HEAD) --tag warpline .
 
-FROM docker.io/library/rust:1.95.0-bookworm AS build
+FROM docker.io/library/rust:1.100-bookworm AS build
 ARG FEATURES=full
 # The build context has no git repository.
 ARG WARPLINE_COMMIT=unknown

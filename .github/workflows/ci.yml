@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 180
     # `.ci/run` installs Debian's packages. In the container it is root, and needs no sudo.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100-bookworm
       # The steps `guides` and `repairs` make user namespaces and mounts, which Docker and Ubuntu's AppArmor deny otherwise.
       options: --privileged --init --shm-size 2g
       volumes:
@@ -34,7 +34,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 22
+          node-version: 26
       - name: Install what .ci/run expects
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"

@@ -2,13 +2,14 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use openraft::{RaftMetrics, ServerState};
+use alloy_primitives::Bytes;
+use openraft::{ServerState, errors::ForwardReason};
 use tokio::time::Instant;
 
 use crate::{
     Failure, Outcome, Replica,
     member::{LEASE, Seat},
-    raft::{Entry, Member, MemberId},
+    raft::{Entry, MemberId, Metrics},
     wire::{Connect, Request},
 };
 
@@ -24,16 +25,17 @@ const REST: Duration = Duration::from_secs(5);
 impl<R: Replica, C: Connect> Seat<R, C> {
     /// Makes blocks whenever this machine leads.
     pub(crate) async fn lead(&self) -> Result<(), Failure> {
-        let (mut metrics, mut may_lead) = (self.raft.metrics(), self.may_lead.subscribe());
+        let mut may_lead = self.may_lead.subscribe();
+        let wait = self.raft.wait(None);
         loop {
-            metrics.wait_for(|metrics| metrics.state == ServerState::Leader).await?;
+            wait.state(ServerState::Leader, "the lead").await?;
             may_lead.wait_for(|may_lead| *may_lead).await?;
             // The first entry of its term follows all blocks of earlier leaders.
-            let has_applied = |metrics: &RaftMetrics<MemberId, Member>| {
+            let has_applied = |metrics: &Metrics| {
                 let applied = metrics.last_applied.map(|applied| applied.leader_id.term);
                 metrics.state != ServerState::Leader || applied == Some(metrics.current_term)
             };
-            metrics.wait_for(has_applied).await?;
+            wait.metrics(has_applied, "the first entry of the term").await?;
             tracing::info!(head = self.replica.head().number, "this machine makes the blocks now");
             self.make_blocks().await?;
             tracing::info!("this machine makes no more blocks");
@@ -42,7 +44,8 @@ impl<R: Replica, C: Connect> Seat<R, C> {
 
     /// Makes blocks until this machine must not lead any more.
     async fn make_blocks(&self) -> Result<(), Failure> {
-        let (mut metrics, mut may_lead) = (self.raft.metrics(), self.may_lead.subscribe());
+        let mut may_lead = self.may_lead.subscribe();
+        let wait = self.raft.wait(None);
         let mut void = 0;
         // The blocks that a majority may not have executed yet, with their time.
         let mut recent = VecDeque::new();
@@ -53,7 +56,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 recent.pop_front();
             }
             if recent.front().is_some_and(|(_, made): &(u64, Instant)| made.elapsed() > MAX_AHEAD) {
-                if !*may_lead.borrow() || metrics.borrow().state != ServerState::Leader {
+                if !*may_lead.borrow() || !self.raft.is_leader() {
                     return Ok(());
                 }
                 if !waits {
@@ -69,7 +72,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             waits = false;
             let block = tokio::select! {
                 biased;
-                _ = metrics.wait_for(|metrics| metrics.state != ServerState::Leader) => return Ok(()),
+                _ = wait.metrics(|metrics| metrics.state != ServerState::Leader, "another leader") => return Ok(()),
                 _ = may_lead.wait_for(|may_lead| !may_lead) => return Ok(()),
                 block = self.replica.next_block() => block?,
                 () = self.replica.held_back() => {
@@ -78,15 +81,30 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     return Ok(());
                 }
             };
-            // Only a block that a majority has on its disks becomes part of the chain.
-            let Ok(written) = self.raft.client_write(Entry(block)).await else { return Ok(()) };
+            let Some(outcome) = self.propose(block).await else { return Ok(()) };
             recent.push_back((self.replica.head().number, Instant::now()));
-            void = if written.data == Some(Outcome::Void) { void + 1 } else { 0 };
+            void = if outcome == Outcome::Void { void + 1 } else { 0 };
             if void >= MAX_VOID {
                 tracing::error!("this machine makes invalid blocks, so another one should lead");
                 self.rest();
                 return Ok(());
             }
+        }
+    }
+
+    /// Applies a block once a majority has it on its disks. Returns `None` if this machine must not lead any more.
+    async fn propose(&self, block: Bytes) -> Option<Outcome> {
+        loop {
+            let error = match self.raft.client_write(Entry(block.clone())).await {
+                Ok(written) => return written.data,
+                Err(error) => error,
+            };
+            // No majority has answered lately, and the log has not taken the block.
+            let lacks_majority = error.forward_to_leader()?.reason == ForwardReason::LeaseExpired;
+            if !lacks_majority || !*self.may_lead.borrow() {
+                return None;
+            }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 
@@ -117,7 +135,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         tokio::time::sleep(LEASE).await;
         while self.leader() != Some(self.id()) && started.elapsed() < REST {
             // This fails only if the machine stops.
-            let _ = self.raft.trigger().elect().await;
+            let _ = self.raft.trigger().elect(false).await;
             tokio::time::sleep(2 * PAUSE).await;
         }
         if self.leader() != Some(self.id()) {

@@ -30,8 +30,6 @@
 //! | `peers` | compares the results of the machines |
 //! | `wire`, `tls` | the messages, and the authenticated connections |
 
-#![expect(clippy::result_large_err, reason = "openraft chooses the errors of its traits")]
-
 mod client;
 mod heal;
 mod lead;

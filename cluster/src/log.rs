@@ -16,7 +16,7 @@ mod wal;
 use std::{
     collections::BTreeMap,
     fs::File,
-    ops::RangeBounds,
+    ops::{Bound, RangeBounds},
     path::Path,
     sync::{
         Arc,
@@ -26,7 +26,7 @@ use std::{
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
-use openraft::{LogState, RaftLogId as _, entry::RaftPayload};
+use openraft::{LogState, entry::RaftEntry};
 use parking_lot::Mutex;
 use redb::{
     Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
@@ -189,7 +189,7 @@ impl Log {
             File::options().read(true).write(true).create(true).truncate(false).open(&wal_path);
         let file = file.map_err(|error| format!("{}: {error}", wal_path.display()))?;
         warpline_format::disk::sync_folder(&path.with_file_name("."))?;
-        Self::recover(database, Wal::new(FileBackend::new(file)?)).map_err(|error| match error {
+        Self::recover(database, Wal::new(FileBackend::new(file))).map_err(|error| match error {
             LogError::LostEntry => damaged(&wal_path, &error).into(),
             error => error.into(),
         })
@@ -246,7 +246,7 @@ impl Log {
     /// Returns the entries in `range` until they have more than `max_bytes`, but at least one.
     pub(crate) fn read(
         &self,
-        range: impl RangeBounds<u64> + Clone,
+        range: impl RangeBounds<u64>,
         max_bytes: usize,
     ) -> Result<Vec<LogEntry>, LogError> {
         // The tail comes first, because a commit moves its entries to the database.
@@ -265,7 +265,7 @@ impl Log {
         };
         let first_new = newest.first().map_or(u64::MAX, |(index, _)| *index);
         let stored = table
-            .range(range)?
+            .range(bounds(&range))?
             .map(|it| it.map(|(index, entry)| (index.value(), entry.value().to_vec())));
         let stored =
             stored.take_while(|it| !it.as_ref().is_ok_and(|(index, _)| *index >= first_new));
@@ -285,12 +285,12 @@ impl Log {
         let (wal, mut new) = (&mut *self.0.wal.lock(), Tail::default());
         new.committed.clone_from(&self.0.tail.lock().committed);
         for entry in entries {
-            let index = entry.get_log_id().index;
+            let index = entry.log_id.index;
             new.entries.insert(index, seal(&index.to_be_bytes(), &entry)?);
         }
         let is_small = new.entries.values().map(Vec::len).sum::<usize>() <= MAX_WAL_BYTES;
         if is_small
-            && self.0.guarded(|| wal.append(&postcard::to_stdvec(&new)?).map_err(LogError::Wal))?
+            && self.0.guarded(|| wal.append(&postcard::to_vec(&new)?).map_err(LogError::Wal))?
         {
             self.0.tail.lock().entries.extend(new.entries);
             return Ok(());
@@ -301,7 +301,7 @@ impl Log {
     /// Removes the entries in `range`. `purged` is the last one if these are the oldest entries.
     fn remove(&self, range: impl RangeBounds<u64>, purged: Option<LogId>) -> Result<(), LogError> {
         self.change(|transaction| {
-            transaction.open_table(ENTRIES)?.retain_in(range, |_, _| false)?;
+            transaction.open_table(ENTRIES)?.retain_in(bounds(&range), |_, _| false)?;
             purged.map_or(Ok(()), |purged| put_value(transaction, PURGED, &purged))
         })
     }
@@ -313,8 +313,9 @@ impl Log {
         own: MemberId,
     ) -> Result<BTreeMap<MemberId, Member>, LogError> {
         let later = self.read(note.meta.last_log_id.map_or(0, |it| it.index).., usize::MAX)?;
-        let newest = later.iter().rev().find_map(RaftPayload::get_membership);
-        let members = newest.unwrap_or_else(|| note.meta.last_membership.membership()).nodes();
+        let newest = later.iter().rev().find_map(RaftEntry::get_membership);
+        let members =
+            newest.as_ref().unwrap_or_else(|| note.meta.last_membership.membership()).nodes();
         Ok(members
             .filter(|(id, _)| **id != own)
             .map(|(id, member)| (*id, member.clone()))
@@ -361,6 +362,10 @@ impl Log {
     }
 }
 
+fn bounds(range: &impl RangeBounds<u64>) -> (Bound<u64>, Bound<u64>) {
+    (range.start_bound().cloned(), range.end_bound().cloned())
+}
+
 /// After a commit in one phase, redb takes a damaged page for a torn one, and silently returns to the commit before.
 fn begin_write(database: &Database) -> Result<WriteTransaction, LogError> {
     let mut transaction = database.begin_write()?;
@@ -390,7 +395,9 @@ fn put_value(
 }
 
 fn seal(key: &[u8], value: &impl Serialize) -> Result<Vec<u8>, LogError> {
-    Ok(frame::plain(&postcard::to_extend(value, key.to_vec())?))
+    let mut data = key.to_vec();
+    postcard::to_extend(value, &mut data)?;
+    Ok(frame::plain(&data))
 }
 
 fn unseal<T: DeserializeOwned>(key: &[u8], sealed: &[u8]) -> Result<T, LogError> {

@@ -1,18 +1,19 @@
 //! Applies the agreed blocks to the chain, in the order of the log.
 
-use std::{collections::VecDeque, io::Cursor, sync::Arc};
+use std::{collections::VecDeque, io, sync::Arc};
 
 use alloy_eips::BlockNumHash;
+use futures_util::{Stream, TryStreamExt as _};
 use openraft::{
-    AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
-    storage::RaftStateMachine,
+    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use parking_lot::Mutex;
 
 use crate::{
     Outcome, Replica,
     log::{Log, LogError, NOTE, Note},
-    raft::{LogEntry, LogId, SnapshotMeta, StorageError, StoredMembership, Types},
+    raft::{LogEntry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
     replica::Failure,
 };
 
@@ -108,38 +109,31 @@ impl<R: Replica> Machine<R> {
 }
 
 impl<R: Replica> RaftStateMachine<Types> for Machine<R> {
+    type SnapshotData = BlockNumHash;
     type SnapshotBuilder = NoteWriter<R>;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Option<Outcome>>, StorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = LogEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut outcomes = Vec::new();
-        for entry in entries {
-            let id = entry.log_id;
-            let outcome = self.apply_one(entry).await;
-            outcomes.push(outcome.map_err(|error| StorageIOError::apply(id, any(&error)))?);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = self.apply_one(entry).await.map_err(io::Error::other)?;
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> NoteWriter<R> {
-        let meta = SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: self.applied.map(|applied| applied.to_string()).unwrap_or_default(),
-        };
+        let meta =
+            SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         let note = Note { meta, head: self.head };
         NoteWriter { note, replica: self.replica.clone(), log: self.log.clone() }
-    }
-
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
-        Ok(Box::default())
     }
 
     /// Continues after a note of the leader. The chain has the block already, because
@@ -147,9 +141,8 @@ impl<R: Replica> RaftStateMachine<Types> for Machine<R> {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), StorageError> {
-        let head = decode_head(snapshot.get_ref()).map_err(read_failed)?;
+        head: BlockNumHash,
+    ) -> io::Result<()> {
         let note = Note { meta: meta.clone(), head };
         let mut writer = NoteWriter { note, replica: self.replica.clone(), log: self.log.clone() };
         writer.build_snapshot().await?;
@@ -159,9 +152,9 @@ impl<R: Replica> RaftStateMachine<Types> for Machine<R> {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let note: Option<Note> = self.log.get(NOTE).map_err(read_failed)?;
-        note.map(|note| snapshot(&note)).transpose()
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let note: Option<Note> = self.log.get(NOTE).map_err(io::Error::other)?;
+        Ok(note.map(snapshot))
     }
 }
 
@@ -174,30 +167,15 @@ pub(crate) struct NoteWriter<R> {
 }
 
 impl<R: Replica> RaftSnapshotBuilder<Types> for NoteWriter<R> {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError> {
-        let flushed = self.replica.flush().await;
-        flushed.map_err(|error| StorageIOError::write_state_machine(any(&error)))?;
-        let written = self.log.put(NOTE, &self.note);
-        written.map_err(|error| StorageIOError::write_snapshot(None, &error))?;
-        snapshot(&self.note)
+    type SnapshotData = BlockNumHash;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        self.replica.flush().await.map_err(io::Error::other)?;
+        self.log.put(NOTE, &self.note).map_err(io::Error::other)?;
+        Ok(snapshot(self.note.clone()))
     }
 }
 
-/// Returns a note in the form in which the leader sends it.
-fn snapshot(note: &Note) -> Result<Snapshot<Types>, StorageError> {
-    let head = postcard::to_stdvec(&note.head).map_err(|error| read_failed(error.into()))?;
-    Ok(Snapshot { meta: note.meta.clone(), snapshot: Box::new(Cursor::new(head)) })
-}
-
-/// Reads the block of a note that the leader has sent.
-pub(crate) fn decode_head(snapshot: &[u8]) -> Result<BlockNumHash, LogError> {
-    Ok(postcard::from_bytes(snapshot)?)
-}
-
-fn any(failure: &Failure) -> AnyError {
-    AnyError::error(failure)
-}
-
-fn read_failed(error: LogError) -> StorageError {
-    StorageIOError::read_snapshot(None, &error).into()
+fn snapshot(note: Note) -> Snapshot {
+    Snapshot { meta: note.meta, snapshot: note.head }
 }

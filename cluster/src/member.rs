@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
-use openraft::{Config, EntryPayload, SnapshotPolicy, raft::AppendEntriesResponse};
+use openraft::{
+    Config, EntryPayload, Raft, SnapshotPolicy, async_runtime::WatchReceiver as _,
+    raft::VoteRequest,
+};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use warpline_node::Condition;
@@ -12,11 +15,11 @@ use warpline_node::Condition;
 use crate::{
     Failure, Outcome, Replica,
     log::{FENCE, Identity, Log, LogError, NOTE, Note},
-    machine::{HeadAt, Heads, Machine, decode_head},
+    machine::{HeadAt, Heads, Machine},
     network::Network,
     peers::Peers,
-    raft::{Member, MemberId, Raft, SnapshotMeta},
-    wire::{Client, Compared, Connect, Hello, Request, Response, accept, receive, send},
+    raft::{Member, MemberId, Metrics, Snapshot, SnapshotMeta, Types},
+    wire::{Appended, Client, Compared, Connect, Hello, Request, Response, accept, receive, send},
 };
 
 /// The interval at which the leader tells the others that it is there.
@@ -37,9 +40,9 @@ const BELIEVED: Duration = Duration::from_secs(5);
 const BLOCKS_TIME: Duration = Duration::from_secs(30);
 
 /// One machine of the cluster.
-pub(crate) struct Seat<R, C> {
+pub(crate) struct Seat<R: Replica, C> {
     pub(crate) replica: R,
-    pub(crate) raft: Raft,
+    pub(crate) raft: Raft<Types, Machine<R>>,
     pub(crate) log: Log,
     pub(crate) heads: Heads,
     pub(crate) peers: Peers,
@@ -82,6 +85,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             replication_lag_threshold: 2 * KEPT_ENTRIES,
             // A machine must first find out whether the others have a leader.
             enable_elect: false,
+            enable_leader_restore: Some(false),
             ..Config::default()
         };
         let config = Arc::new(config.validate()?);
@@ -124,9 +128,13 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         self.identity().id
     }
 
+    /// Reads the last state that `openraft` has published.
+    pub(crate) fn metric<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
+    }
+
     pub(crate) fn membership(&self) -> Membership {
-        let metrics = self.raft.metrics();
-        let membership = Arc::clone(&metrics.borrow().membership_config);
+        let membership = self.metric(|metrics| Arc::clone(&metrics.membership_config));
         Membership {
             voters: membership.voter_ids().collect(),
             members: membership.nodes().map(|(id, member)| (*id, member.clone())).collect(),
@@ -134,7 +142,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     }
 
     pub(crate) fn leader(&self) -> Option<MemberId> {
-        self.raft.metrics().borrow().current_leader
+        self.metric(|metrics| metrics.current_leader)
     }
 
     /// Why this machine was taken out of service.
@@ -204,16 +212,19 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 if open.any(|it| matches!(&it.payload, EntryPayload::Normal(it) if self.replica.is_from_the_future(&it.0))) {
                     return Err("the block is from the future: correct the clock of one of these machines".into());
                 }
-                let response = self.raft.append_entries(request).await?;
+                let last = request.last_log_id();
+                let response = Appended::new(self.raft.append_entries(request).await?, last);
                 // A machine that no longer leads may not know it yet.
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                if !matches!(response, Appended::HigherVote(_)) {
                     *self.heard.lock() = Some(Instant::now());
                 }
                 Response::Append(response)
             }
-            Request::Vote(request) => Response::Vote(self.raft.vote(request).await?),
+            Request::Vote { vote, last_log_id } => {
+                Response::Vote(self.raft.vote(VoteRequest::new(vote, last_log_id)).await?)
+            }
             Request::Snapshot(request) => {
-                let head = decode_head(&request.data)?;
+                let head = request.head()?;
                 // The machine could not tell which of the following entries have become blocks.
                 let last_missing = self.replica.last_missing();
                 if last_missing > 0 && head.number <= last_missing {
@@ -234,7 +245,10 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     catch_up(&self.replica, sources, head).await?;
                 }
                 self.prepare(&request.meta, head).await?;
-                Response::Snapshot(self.raft.install_snapshot(request).await?)
+                let snapshot = Snapshot { meta: request.meta, snapshot: head };
+                Response::Snapshot(
+                    self.raft.install_full_snapshot(request.vote, snapshot).await?.vote,
+                )
             }
             Request::Compare { index } => {
                 if let Hello::Member { from, .. } = hello {

@@ -1,23 +1,21 @@
 //! Sends the messages of `openraft`.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use alloy_eips::BlockNumHash;
 use openraft::{
-    AnyError,
-    error::{Infallible, InstallSnapshotError, RPCError, RaftError, Unreachable},
-    network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest,
-        InstallSnapshotResponse, VoteRequest, VoteResponse,
-    },
+    OptionalSend,
+    errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
+    raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     log::Identity,
-    raft::{LogId, Member, MemberId, Types, Vote},
-    wire::{CallError, Client, Connect, Hello, Request, Response},
+    raft::{Member, MemberId, Snapshot, Types, Vote},
+    wire::{CallError, Client, Connect, Hello, Request, Response, SentNote},
 };
 
 /// The pause after a machine could not be reached.
@@ -26,8 +24,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 const APPEND_TIME: Duration = Duration::from_secs(5);
 /// The time in which a machine must answer all other messages.
 const ANSWER: Duration = Duration::from_secs(1);
-
-type Failed<E> = RPCError<MemberId, Member, RaftError<MemberId, E>>;
 
 /// Connects to the other machines of the cluster.
 #[derive(Clone, Debug)]
@@ -78,8 +74,8 @@ pub(crate) struct Link {
 
 /// A connection that stays open even if a caller gives up.
 ///
-/// `openraft` gives up after the interval between two heartbeats. Opening a connection takes four times as long as
-/// a message, so it would never succeed between distant machines.
+/// `openraft` gives up an election after a short time. Opening a connection takes four times as long as a message, so
+/// it would never succeed between distant machines.
 #[derive(Clone, Debug)]
 pub(crate) struct Line(mpsc::UnboundedSender<Call>);
 
@@ -104,125 +100,94 @@ impl Line {
         Self(sender)
     }
 
-    fn start(
-        &self,
-        request: Request,
-        time: Duration,
-    ) -> oneshot::Receiver<Result<Response, CallError>> {
-        let (response, receiver) = oneshot::channel();
-        // This fails only if the machine stops.
-        let _ = self.0.send(Call { request, time, response });
-        receiver
-    }
-
     /// Sends a request, and returns the response.
     pub(crate) async fn call(
         &self,
         request: Request,
         time: Duration,
     ) -> Result<Response, CallError> {
-        self.start(request, time).await.unwrap_or(Err(CallError::Stopped))
+        let (response, receiver) = oneshot::channel();
+        // This fails only if the machine stops.
+        let _ = self.0.send(Call { request, time, response });
+        receiver.await.unwrap_or(Err(CallError::Stopped))
     }
 }
 
 impl<C: Connect> RaftNetworkFactory<Types> for Network<C> {
-    type Network = Replication;
+    type Network = Link;
 
-    async fn new_client(&mut self, target: MemberId, member: &Member) -> Replication {
-        Replication { link: self.link(target, member), sending: None }
+    async fn new_client(&mut self, target: MemberId, member: &Member) -> Link {
+        self.link(target, member)
     }
 }
 
-/// Sends the messages of `openraft` to one machine.
-#[derive(Debug)]
-pub(crate) struct Replication {
-    link: Link,
-    sending: Option<Sending>,
-}
-
-/// Blocks on their way to the machine.
-///
-/// When `openraft` has given up, it sends the same blocks again. Large ones would never arrive. So the first
-/// attempt continues, and the next one waits for its result.
-#[derive(Debug)]
-struct Sending {
-    vote: Vote,
-    previous: Option<LogId>,
-    last: Option<LogId>,
-    response: oneshot::Receiver<Result<Response, CallError>>,
-}
-
-impl Replication {
-    async fn ask<E: Error>(&self, request: Request) -> Result<Response, Failed<E>> {
-        let called = self.link.quick.call(request, ANSWER).await;
-        called.map_err(|error| Unreachable::new(&error).into())
-    }
-
-    async fn send_blocks(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-    ) -> Result<Response, Failed<Infallible>> {
-        let (vote, previous) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|entry| entry.log_id);
-        let is_same = |it: &Sending| (it.vote, it.previous, it.last) == (vote, previous, last);
-        let sending = self.sending.take().filter(is_same).unwrap_or_else(|| {
-            let response = self.link.blocks.start(Request::Append(request), APPEND_TIME);
-            Sending { vote, previous, last, response }
-        });
-        // If this future is dropped while it waits, the next call continues here.
-        let sending = self.sending.insert(sending);
-        let response = (&mut sending.response).await.unwrap_or(Err(CallError::Stopped));
-        self.sending = None;
-        response.map_err(|error| Unreachable::new(&error).into())
+impl From<CallError> for Unreachable<Types> {
+    fn from(error: CallError) -> Self {
+        Self::new(&error)
     }
 }
 
 /// The other machine has another version of the program.
-fn unexpected<E: Error>(response: &Response) -> Failed<E> {
-    Unreachable::new(&AnyError::error(format!("unexpected response: {response:?}"))).into()
+fn unexpected(response: &Response) -> Unreachable<Types> {
+    Unreachable::from_string(format!("unexpected response: {response:?}"))
 }
 
-impl RaftNetwork<Types> for Replication {
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = BlockNumHash;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<MemberId>, Failed<Infallible>> {
-        let response = match request.entries.is_empty() {
-            true => self.ask(Request::Append(request)).await?,
-            false => self.send_blocks(request).await?,
-        };
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let is_heartbeat = request.entries.is_empty();
+        let (line, time) =
+            if is_heartbeat { (&self.quick, ANSWER) } else { (&self.blocks, APPEND_TIME) };
+        let response =
+            line.call(Request::Append(request), time).await.map_err(Unreachable::from)?;
         match response {
-            Response::Append(response) => Ok(response),
-            other => Err(unexpected(&other)),
+            Response::Append(appended) if let Some(result) = appended.result(previous, last) => {
+                Ok(result)
+            }
+            other => Err(unexpected(&other).into()),
         }
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        request: InstallSnapshotRequest<Types>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<MemberId>, Failed<InstallSnapshotError>> {
-        let response = self.link.blocks.call(Request::Snapshot(request), option.hard_ttl()).await;
-        match response.map_err(|error| Unreachable::new(&error))? {
-            Response::Snapshot(response) => Ok(response),
-            other => Err(unexpected(&other)),
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let request = Request::Snapshot(SentNote::new(vote, snapshot));
+        let response = tokio::select! {
+            biased;
+            closed = cancel => return Err(closed.into()),
+            response = self.blocks.call(request, option.hard_ttl()) => response,
+        };
+        match response.map_err(Unreachable::from)? {
+            Response::Snapshot(vote) => Ok(SnapshotResponse::new(vote)),
+            other => Err(unexpected(&other).into()),
         }
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<MemberId>,
+        request: VoteRequest<Types>,
         _: RPCOption,
-    ) -> Result<VoteResponse<MemberId>, Failed<Infallible>> {
-        match self.ask(Request::Vote(request)).await? {
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let request = Request::Vote { vote: request.vote, last_log_id: request.last_log_id };
+        match self.quick.call(request, ANSWER).await.map_err(Unreachable::from)? {
             Response::Vote(response) => Ok(response),
-            other => Err(unexpected(&other)),
+            other => Err(unexpected(&other).into()),
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(PAUSE))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(PAUSE)))
     }
 }
 
@@ -239,8 +204,8 @@ mod tests {
 
     use openraft::{
         EntryPayload,
-        network::{RPCOption, RaftNetwork as _, RaftNetworkFactory as _},
-        raft::{AppendEntriesRequest, AppendEntriesResponse},
+        network::{RPCOption, RaftNetworkFactory as _, RaftNetworkV2 as _},
+        raft::AppendEntriesRequest,
     };
     use tokio::io::DuplexStream;
 
@@ -248,8 +213,8 @@ mod tests {
     use crate::{
         log::Identity,
         member::HEARTBEAT,
-        raft::{Entry, LogEntry, LogId, Member, Vote},
-        wire::{Connect, Hello, Request, Response, receive, send},
+        raft::{Entry, LogEntry, Member, Vote, log_id},
+        wire::{Appended, Connect, Hello, Request, Response, receive, send},
     };
 
     /// Connects to a machine that needs a second for each request, and counts them.
@@ -269,7 +234,7 @@ mod tests {
                     let _: Request = receive(&mut far).await?;
                     requests.fetch_add(1, Ordering::Relaxed);
                     tokio::time::sleep(Duration::from_secs(1)).await;
-                    send(&mut far, &Response::Append(AppendEntriesResponse::Success)).await?;
+                    send(&mut far, &Response::Append(Appended::All)).await?;
                 }
                 #[expect(unreachable_code, reason = "it gives the type of the errors")]
                 io::Result::Ok(())
@@ -291,20 +256,13 @@ mod tests {
             vote: Vote::new_committed(1, 1),
             prev_log_id: None,
             entries: vec![LogEntry {
-                log_id: LogId::default(),
+                log_id: log_id(1, 1, 0),
                 payload: EntryPayload::Normal(Entry(block)),
             }],
             leader_commit: None,
         };
-        let mut attempts = 0;
-        let response = loop {
-            attempts += 1;
-            let sent = link.append_entries(request.clone(), RPCOption::new(HEARTBEAT));
-            if let Ok(response) = tokio::time::timeout(HEARTBEAT, sent).await {
-                break response;
-            }
-        };
-        assert_eq!(response.unwrap(), AppendEntriesResponse::Success);
-        assert_eq!((attempts > 1, requests.load(Ordering::Relaxed)), (true, 1));
+        let response = link.append_entries(request, RPCOption::new(HEARTBEAT)).await;
+        assert_eq!(response.unwrap(), Ok(Some(log_id(1, 1, 0))));
+        assert_eq!(requests.load(Ordering::Relaxed), 1);
     }
 }

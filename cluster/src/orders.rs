@@ -5,13 +5,13 @@ use std::{
     time::Duration,
 };
 
-use openraft::{ChangeMembers, RaftMetrics};
+use openraft::ChangeMembers;
 
 use crate::{
     Failure, MemberReport, Order, Replica, Report,
     log::{IDENTITY, Identity},
     member::{REMOVED, Seat, blocks_from},
-    raft::{Member, MemberId},
+    raft::{Member, MemberId, Metrics},
     start::random_id,
     wire::{Client, Connect, Request, Response},
 };
@@ -71,7 +71,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     pub(crate) async fn found(&self) -> Result<(), Failure> {
         let identity = self.identity();
         if self.raft.is_initialized().await? {
-            self.raft.trigger().elect().await?;
+            self.raft.trigger().elect(false).await?;
         } else {
             let member = Member { address: self.network.address.clone() };
             self.raft.initialize(BTreeMap::from([(identity.id, member)])).await?;
@@ -79,7 +79,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         // Machines that join need a note, because the log does not have the blocks before it.
         self.raft.wait(Some(ANSWER)).applied_index_at_least(Some(1), "the first entries").await?;
         self.raft.trigger().snapshot().await?;
-        let noted = |metrics: &RaftMetrics<_, _>| metrics.snapshot.is_some();
+        let noted = |metrics: &Metrics| metrics.snapshot.is_some();
         let noted = self.raft.wait(Some(ANSWER)).metrics(noted, "the first note").await?;
         let last = noted.snapshot.map_or(0, |last| last.index);
         self.raft.trigger().purge_log(last).await?;
@@ -132,8 +132,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         }
         self.write_note().await?;
         self.raft.add_learner(id, Member { address }, false).await?;
-        let mut metrics = self.raft.metrics();
-        let is_near = |metrics: &RaftMetrics<MemberId, Member>| {
+        let is_near = |metrics: &Metrics| {
             let replication = metrics.replication.as_ref()?;
             let matched = replication.get(&id).copied().flatten()?.index;
             Some(matched + NEARLY_THERE >= metrics.last_log_index?)
@@ -142,7 +141,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             if self.leader() != Some(self.id()) {
                 return Err("the leader has changed: repeat the command".into());
             }
-            if is_near(&metrics.borrow_and_update()) == Some(true) {
+            if self.metric(is_near) == Some(true) {
                 break;
             }
             tokio::time::sleep(PAUSE).await;
@@ -172,9 +171,8 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     /// Writes a note of the current position. A new machine continues after the last note, and one that has started
     /// from a snapshot cannot judge older entries.
     async fn write_note(&self) -> Result<(), Failure> {
-        let metrics = self.raft.metrics();
-        let applied = metrics.borrow().last_applied;
-        while metrics.borrow().snapshot < applied {
+        let applied = self.metric(|metrics| metrics.last_applied);
+        while self.metric(|metrics| metrics.snapshot) < applied {
             // `openraft` ignores this while it writes an earlier note.
             self.raft.trigger().snapshot().await?;
             tokio::time::sleep(PAUSE).await;
@@ -239,7 +237,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 *leader != identity.id
                     || self.peers.reaches_majority(identity.id, &membership.voters)
             }),
-            term: self.raft.metrics().borrow().current_term,
+            term: self.metric(|metrics| metrics.current_term),
             head,
             finalized: self.peers.finalized(),
             fence: self.fence()?.or_else(|| self.was_removed().then(|| REMOVED.into())),

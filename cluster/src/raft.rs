@@ -1,9 +1,10 @@
 //! The types with which `openraft` is used. No other crate sees them.
 
-use std::io::Cursor;
+use std::fmt;
 
+use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
-use openraft::declare_raft_types;
+use openraft::{declare_raft_types, type_config::alias};
 use serde::{Deserialize, Serialize};
 
 use crate::Outcome;
@@ -22,6 +23,12 @@ pub(crate) struct Member {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Entry(pub(crate) Bytes);
 
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a block of {} bytes", self.0.len())
+    }
+}
+
 declare_raft_types!(
     pub(crate) Types:
         D = Entry,
@@ -29,10 +36,17 @@ declare_raft_types!(
         Node = Member,
 );
 
-pub(crate) type Raft = openraft::Raft<Types>;
-pub(crate) type LogEntry = openraft::Entry<Types>;
-pub(crate) type LogId = openraft::LogId<MemberId>;
-pub(crate) type Vote = openraft::Vote<MemberId>;
-pub(crate) type StorageError = openraft::StorageError<MemberId>;
-pub(crate) type StoredMembership = openraft::StoredMembership<MemberId, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<MemberId, Member>;
+pub(crate) type LogEntry = alias::EntryOf<Types>;
+pub(crate) type LogId = alias::LogIdOf<Types>;
+pub(crate) type Vote = alias::VoteOf<Types>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
+/// Its data is only the newest block's name, because a machine fetches the blocks themselves.
+pub(crate) type Snapshot = alias::SnapshotOf<Types, BlockNumHash>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
+
+/// The position of an entry that machine `leader` has made in `term`.
+#[cfg(test)]
+pub(crate) fn log_id(term: u64, leader: MemberId, index: u64) -> LogId {
+    LogId::new(alias::CommittedLeaderIdOf::<Types> { term, node_id: leader }, index)
+}

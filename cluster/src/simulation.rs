@@ -17,7 +17,7 @@ use std::{
     thread,
 };
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 pub(crate) use chain::Chain;
 use chain::Witness;
@@ -81,7 +81,7 @@ impl Simulation {
             witness,
             machines: Vec::new(),
             accepted: Vec::new(),
-            dice: dice.clone(),
+            dice: dice.fork(),
         };
         let count = if dice.random_ratio(1, 4) { 5 } else { 3 };
         for index in 0..count {

@@ -175,7 +175,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             never = self.relay() => match never {},
         };
         // If the log or the chain has failed, only `openraft` knows the reason.
-        self.raft.metrics().borrow().running_state.clone()?;
+        self.metric(|metrics| metrics.running_state.clone())?;
         ended
     }
 }

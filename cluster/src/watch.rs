@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use openraft::ServerState;
 use tokio::{
     task::{AbortHandle, JoinSet},
     time::Instant,
@@ -161,7 +160,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let head = self.replica.head().number;
         let lag = self.peers.highest().saturating_sub(head);
         let is_behind = self.peers.highest_of_candidates().saturating_sub(head) > MAX_LAG;
-        let is_leader = self.raft.metrics().borrow().state == ServerState::Leader;
+        let is_leader = self.raft.is_leader();
         let config = self.raft.runtime_config();
         config.elect(may_lead && !is_behind && self.peers.needs_leader(me, voters));
         // Without heartbeats, the others elect a new leader.
@@ -172,7 +171,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         metrics::record(metrics::Values {
             is_leader,
             is_fenced: fence.is_some(),
-            term: self.raft.metrics().borrow().current_term,
+            term: self.metric(|metrics| metrics.current_term),
             lag,
             members: membership.members.len(),
             reachable: 1 + peers.iter().filter(|peer| peer.is_reachable()).count(),

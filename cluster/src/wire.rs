@@ -6,21 +6,20 @@
 
 #[cfg(test)]
 mod compatibility;
+mod raft;
 
 use std::{fmt::Debug, future::Future, io, time::Duration};
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, Bytes};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
+pub(crate) use self::raft::{Appended, SentNote};
 use crate::{
     operator::{Order, Report},
-    raft::{MemberId, Types},
+    raft::{LogId, MemberId, Types, Vote},
     version::Versions,
 };
 
@@ -62,8 +61,11 @@ type Welcome = Result<(), String>;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<MemberId>),
-    Snapshot(InstallSnapshotRequest<Types>),
+    Vote {
+        vote: Vote,
+        last_log_id: Option<LogId>,
+    },
+    Snapshot(SentNote),
     /// Asks for the newest block after a log entry.
     Compare {
         index: u64,
@@ -80,9 +82,10 @@ pub(crate) enum Request {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Response {
-    Append(AppendEntriesResponse<MemberId>),
-    Vote(VoteResponse<MemberId>),
-    Snapshot(InstallSnapshotResponse<MemberId>),
+    Append(Appended),
+    Vote(VoteResponse<Types>),
+    /// The vote of the machine that has got the note.
+    Snapshot(Vote),
     Compared(Compared),
     Blocks(Vec<Bytes>),
     Done,
@@ -220,7 +223,8 @@ pub(crate) async fn send<T: Serialize>(
     stream: &mut (impl AsyncWrite + Unpin),
     message: &T,
 ) -> io::Result<()> {
-    let mut bytes = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
+    let mut bytes = vec![0; 4];
+    postcard::to_extend(message, &mut bytes).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).ok().filter(|length| *length <= MAX_BYTES);
     let length = length.ok_or_else(|| io::Error::other("the message is too large"))?;
     bytes[..4].copy_from_slice(&length.to_be_bytes());

@@ -1,5 +1,9 @@
 //! The errors of the Raft log.
 
+use std::convert::Infallible;
+
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
+
 /// A member that has forgotten a vote or an entry would void the guarantees of Raft.
 pub(super) const ADVICE: &str = "Empty the file cluster.redb, remove this machine with `warpline cluster remove`, and add it again";
 
@@ -28,7 +32,10 @@ pub enum LogError {
     Checksum,
     /// A value cannot be decoded.
     #[error("the cluster's log is damaged: {0}. {ADVICE}")]
-    Undecodable(#[from] postcard::Error),
+    Undecodable(#[from] DeserializerError<UnexpectedEnd, Infallible>),
+    /// A value cannot be encoded.
+    #[error("cannot encode a value of the cluster's log: {0}")]
+    Unencodable(#[from] SerializerError<Infallible, Infallible>),
 }
 
 /// Implements the conversion that `?` needs for each error of `redb`.

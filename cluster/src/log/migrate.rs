@@ -27,7 +27,7 @@ pub(super) fn to_newest(database: &Database, found: u32) -> Result<(), LogError>
             entries.get(index)?.map(|it| framed(&index.to_be_bytes(), it.value())).transpose()?;
         entry.map(|entry| entries.insert(index, &*entry)).transpose()?;
     }
-    values.insert(VERSION, &*postcard::to_stdvec(&FORMAT_VERSION)?)?;
+    values.insert(VERSION, &*postcard::to_vec(&FORMAT_VERSION)?)?;
     drop((values, entries));
     Ok(transaction.commit()?)
 }

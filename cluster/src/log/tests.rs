@@ -1,19 +1,19 @@
 use openraft::{
-    CommittedLeaderId, EntryPayload,
-    testing::{StoreBuilder, Suite},
+    EntryPayload, StorageError,
+    testing::log::{StoreBuilder, Suite},
 };
 
-use super::{BlockNumHash, FENCE, Log, LogEntry, LogError, LogId, NOTE, Note, SnapshotMeta, Types};
+use super::{BlockNumHash, FENCE, Log, LogEntry, LogError, NOTE, Note, SnapshotMeta, Types};
 use crate::{
     machine::{Heads, Machine},
-    raft::StorageError,
+    raft::log_id,
     simulation::{Chain, Disk},
 };
 
 struct Empty;
 
 impl StoreBuilder<Types, Log, Machine<Chain>> for Empty {
-    async fn build(&self) -> Result<((), Log, Machine<Chain>), StorageError> {
+    async fn build(&self) -> Result<((), Log, Machine<Chain>), StorageError<Types>> {
         let log = Log::in_backends(Disk::default().files()).unwrap();
         let machine = Machine::new(Chain::alone(), log.clone(), Heads::default()).unwrap();
         Ok(((), log, machine))
@@ -46,7 +46,7 @@ fn a_log_that_is_open_elsewhere_has_its_own_kind_of_error() {
 
 #[test]
 fn a_note_closes_a_gap_between_old_and_new_entries() {
-    let id = |index| LogId::new(CommittedLeaderId::new(1, 1), index);
+    let id = |index| log_id(1, 1, index);
     let entry = |index| LogEntry { log_id: id(index), payload: EntryPayload::Blank };
     let log = Log::in_backends(Disk::default().files()).unwrap();
     log.write((0..=2).map(entry)).unwrap();
@@ -69,11 +69,7 @@ fn a_flipped_bit_in_the_last_entry_is_noticed_by_a_read_and_after_a_crash() {
     let log = Log::open(&path, 0).unwrap();
     for index in 0..3_u8 {
         let payload = EntryPayload::Normal(crate::raft::Entry([0xa0 + index; 64].into()));
-        log.write([LogEntry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), index.into()),
-            payload,
-        }])
-        .unwrap();
+        log.write([LogEntry { log_id: log_id(1, 1, index.into()), payload }]).unwrap();
     }
     let mut wal = std::fs::read(path.with_extension("wal")).unwrap();
     let after_kill = |wal: &[u8]| {
@@ -97,7 +93,7 @@ fn a_flipped_bit_in_the_last_entry_is_noticed_by_a_read_and_after_a_crash() {
     assert!(error.contains("killed is damaged"), "{error}");
 }
 
-#[test]
-fn log_and_machine_pass_the_tests_of_openraft() {
-    Suite::test_all(Empty).unwrap();
+#[tokio::test]
+async fn log_and_machine_pass_the_tests_of_openraft() {
+    Suite::test_all(Empty).await.unwrap();
 }

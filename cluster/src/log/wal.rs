@@ -58,7 +58,7 @@ impl Wal {
     /// Gives a new file its size.
     pub(super) fn prepare(&self) -> io::Result<()> {
         self.file.set_len(FILE_BYTES as u64)?;
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
 
     pub(super) const fn is_in_use(&self) -> bool {

@@ -9,7 +9,7 @@ use std::{
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, Bytes, keccak256};
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use warpline_node::Condition;
@@ -118,7 +118,7 @@ fn encode(transactions: impl IntoIterator<Item = u64>) -> Vec<Bytes> {
 }
 
 fn identify(block: &Block) -> (BlockNumHash, Bytes) {
-    let bytes = postcard::to_stdvec(block).expect("blocks can be encoded");
+    let bytes = postcard::to_vec(block).expect("blocks can be encoded");
     (BlockNumHash::new(block.number, keccak256(&bytes)), bytes.into())
 }
 
@@ -155,7 +155,7 @@ impl Chain {
     /// The chain that the next start of the machine finds. Blocks that are not on the disk are lost, and so are
     /// waiting transactions.
     pub(super) fn after_crash(&self) -> Self {
-        let old = self.state.lock();
+        let mut old = self.state.lock();
         let blocks = old.blocks[..old.written].to_vec();
         let state = State {
             included: blocks.iter().flat_map(|(_, it)| it.transactions.iter().copied()).collect(),
@@ -166,7 +166,7 @@ impl Chain {
             finalized: 0,
             condition: None,
             clock_ahead_ms: old.clock_ahead_ms,
-            dice: old.dice.clone(),
+            dice: old.dice.fork(),
         };
         Self { state: Arc::new(Mutex::new(state)), arrived: Arc::default(), ..self.clone() }
     }

@@ -3,8 +3,8 @@
 use std::{io, sync::Arc};
 
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use redb::StorageBackend;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use redb::{BackendError, StorageBackend};
 
 /// The unit that a disk writes as a whole.
 const SECTOR: usize = 512;
@@ -96,25 +96,25 @@ fn index(offset: u64) -> usize {
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().files[self.1].bytes.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.0.lock();
         let bytes = state.files[self.1].bytes.get(index(offset)..index(offset) + out.len());
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         state.count()?;
         state.files[self.1].bytes.resize(index(length), 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         state.count()?;
         let Contents { bytes, synced, unsynced } = &mut state.files[self.1];
@@ -128,7 +128,7 @@ impl StorageBackend for File {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.0.lock();
         state.count()?;
         let range = index(offset)..index(offset) + data.len();

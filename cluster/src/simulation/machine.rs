@@ -150,7 +150,7 @@ async fn run(
     let mut incoming = connector.network.listen(chain.machine);
     let log = Log::in_backends(disk.files())?;
     if bug == Some(Bug::LostVote) {
-        log.put(VOTE, &Vote::default())?;
+        log.put(VOTE, &Vote::new(0, 0))?;
     }
     if log.get::<Identity>(IDENTITY)?.is_none() {
         log.put(IDENTITY, &new)?;

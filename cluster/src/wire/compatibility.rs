@@ -8,26 +8,26 @@ use std::{
 };
 
 use alloy_primitives::hex;
-use openraft::{CommittedLeaderId, EntryPayload, Membership};
+use openraft::{EntryPayload, Membership};
 use tokio::io::{DuplexStream, duplex};
 
 use super::*;
 use crate::{
     MemberReport,
-    raft::{Entry, LogEntry, LogId, Member, SnapshotMeta, StoredMembership, Vote},
+    raft::{Entry, LogEntry, Member, Snapshot, SnapshotMeta, StoredMembership, log_id},
 };
 
 const HASH: B256 = B256::repeat_byte(0xab);
 const HEAD: BlockNumHash = BlockNumHash { number: 300, hash: HASH };
 
 fn id(index: u64) -> LogId {
-    LogId::new(CommittedLeaderId::new(2, 3), index)
+    log_id(2, 3, index)
 }
 
 fn requests() -> Vec<Request> {
     let vote = Vote::new_committed(2, 3);
     let members = BTreeMap::from([(3, Member { address: "a:1".into() })]);
-    let members = Membership::new(vec![BTreeSet::from([3])], members);
+    let members = Membership::new(vec![BTreeSet::from([3])], members).unwrap();
     let payloads = [
         EntryPayload::Blank,
         EntryPayload::Normal(Entry(vec![0xc0].into())),
@@ -37,9 +37,7 @@ fn requests() -> Vec<Request> {
     let meta = SnapshotMeta {
         last_log_id: Some(id(9)),
         last_membership: StoredMembership::new(Some(id(8)), members),
-        snapshot_id: "id".into(),
     };
-    let data = postcard::to_stdvec(&HEAD).unwrap();
     vec![
         Request::Append(AppendEntriesRequest {
             vote,
@@ -47,8 +45,8 @@ fn requests() -> Vec<Request> {
             entries: entries.collect(),
             leader_commit: Some(id(4)),
         }),
-        Request::Vote(VoteRequest::new(vote, Some(id(5)))),
-        Request::Snapshot(InstallSnapshotRequest { vote, meta, offset: 0, data, done: true }),
+        Request::Vote { vote, last_log_id: Some(id(5)) },
+        Request::Snapshot(SentNote::new(vote, Snapshot { meta, snapshot: HEAD })),
         Request::Compare { index: 7 },
         Request::Blocks { first: 8 },
         Request::Transactions(vec![vec![1, 2].into()]),
@@ -97,12 +95,12 @@ fn with_flag(flag: u8) -> [Response; 2] {
 fn responses() -> Vec<Response> {
     let vote = Vote::new(2, 3);
     let responses = [
-        Response::Append(AppendEntriesResponse::Success),
-        Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(4)))),
-        Response::Append(AppendEntriesResponse::Conflict),
-        Response::Append(AppendEntriesResponse::HigherVote(vote)),
+        Response::Append(Appended::All),
+        Response::Append(Appended::UpTo(Some(id(4)))),
+        Response::Append(Appended::Conflict),
+        Response::Append(Appended::HigherVote(vote)),
         Response::Vote(VoteResponse { vote, vote_granted: true, last_log_id: Some(id(4)) }),
-        Response::Snapshot(InstallSnapshotResponse { vote }),
+        Response::Snapshot(vote),
         Response::Blocks(vec![vec![0xc0].into()]),
         Response::Done,
         Response::Joined(4),
@@ -136,13 +134,24 @@ async fn messages_of_version_1_keep_their_bytes() {
     assert!(found == include_str!("version_1.txt"), "the protocol has changed:\n{found}");
 }
 
+/// Releases up to 0.4.0 give each note a name.
+#[tokio::test]
+async fn a_note_with_a_name_is_read() {
+    let bytes = hex!(
+        "0000003e020203010102030901020308010103010303613a310269640023ac0220"
+        "abababababababababababababababababababababababababababababababab01"
+    );
+    let read: Request = receive(&mut &bytes[..]).await.unwrap();
+    assert_eq!(format!("{read:?}"), format!("{:?}", requests()[2]));
+}
+
 /// A machine that reads greetings as release 420feae does, and appends these bytes to its own.
 #[derive(Clone, Debug)]
 struct Appending(&'static [u8]);
 
 impl Appending {
     async fn send(&self, stream: &mut DuplexStream, message: &impl Serialize) {
-        let bytes = [&postcard::to_stdvec(message).unwrap(), self.0].concat();
+        let bytes = [&postcard::to_vec(message).unwrap(), self.0].concat();
         stream.write_u32(bytes.len().try_into().unwrap()).await.unwrap();
         stream.write_all(&bytes).await.unwrap();
     }

@@ -53,11 +53,9 @@ fn bytes_of(point: G1Projective) -> Option<[u8; 64]> {
     let mut bytes = [0; 64];
     if point.z != Fq::ZERO {
         let (x, y) = affine([point])?[0].xy()?;
-        for (bytes, coordinate) in bytes
-            .chunks_exact_mut(8)
-            .zip([x, y].iter().flat_map(|it| it.into_bigint().0.into_iter().rev()))
-        {
-            bytes.copy_from_slice(&coordinate.to_be_bytes());
+        let limbs = [x, y].into_iter().flat_map(|it| it.into_bigint().0.into_iter().rev());
+        for (bytes, limb) in bytes.as_chunks_mut().0.iter_mut().zip(limbs) {
+            *bytes = limb.to_be_bytes();
         }
     }
     Some(bytes)
@@ -65,8 +63,8 @@ fn bytes_of(point: G1Projective) -> Option<[u8; 64]> {
 
 fn coordinate(bytes: &[u8]) -> Option<Fq> {
     let mut limbs = [0; 4];
-    for (limb, bytes) in limbs.iter_mut().rev().zip(bytes.chunks_exact(8)) {
-        *limb = u64::from_be_bytes(bytes.try_into().ok()?);
+    for (limb, bytes) in limbs.iter_mut().rev().zip(bytes.as_chunks::<8>().0) {
+        *limb = u64::from_be_bytes(*bytes);
     }
     Fq::from_bigint(BigInt(limbs))
 }

@@ -19,7 +19,7 @@ mod sum;
 mod tests;
 
 use ::secp256k1::{
-    Message, SECP256K1,
+    Message,
     ecdsa::{RecoverableSignature, RecoveryId},
 };
 use alloy_primitives::{Address, B256, Signature, U256};
@@ -59,7 +59,7 @@ fn recover_with(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>
 fn by_library(signature: &Signature, hash: &B256) -> Option<Address> {
     let parity = if signature.v() { RecoveryId::One } else { RecoveryId::Zero };
     let signature = RecoverableSignature::from_compact(&signature.as_bytes()[..64], parity).ok()?;
-    let key = SECP256K1.recover_ecdsa(&Message::from_digest(hash.0), &signature).ok()?;
+    let key = signature.recover_ecdsa(Message::from_digest(hash.0)).ok()?;
     Some(Address::from_raw_public_key(&key.serialize_uncompressed()[1..]))
 }
 

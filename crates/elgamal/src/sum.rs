@@ -44,7 +44,9 @@ impl Sum {
 /// The [`Sum`] for one party of a payment. Each part of `amount` has a commitment, and a handle for each of three parties.
 pub fn share(amount: &[u8], party: usize) -> Vec<u8> {
     amount
-        .chunks_exact(128)
+        .as_chunks::<128>()
+        .0
+        .iter()
         .flat_map(|part| [&part[..32], &part[32 * (party + 1)..][..32]])
         .flatten()
         .copied()

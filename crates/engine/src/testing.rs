@@ -246,7 +246,7 @@ impl Run {
         let how_long = drawn >> 3 & 0xf;
         let may_sleep = || {
             let left = |left: u32| left.checked_sub(1);
-            self.sleeps.fetch_update(Relaxed, Relaxed, left).is_ok()
+            self.sleeps.try_update(Relaxed, Relaxed, left).is_ok()
         };
         match drawn & 7 {
             0 if may_sleep() => thread::sleep(Duration::from_micros(10 << (how_long / 3))),

@@ -44,7 +44,7 @@ struct Changes {
 
 impl CopyOnWrite {
     fn open(path: &Path) -> Result<Self, DatabaseError> {
-        let file = FileBackend::new(File::open(path)?)?;
+        let file = FileBackend::new(File::open(path)?);
         let length = file.len()?;
         let changes = Changes { length, visible: length, pages: BTreeMap::new() };
         Ok(Self { file, changes: Mutex::new(changes) })
@@ -76,14 +76,14 @@ fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>
 }
 
 impl StorageBackend for CopyOnWrite {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes.lock().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let Changes { length, visible, pages } = &*self.changes.lock();
         if offset.saturating_add(out.len() as u64) > *length {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
         for (page, inside, part) in pieces(offset, out.len()) {
             match pages.get(&page) {
@@ -94,7 +94,7 @@ impl StorageBackend for CopyOnWrite {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let Changes { length, visible, pages } = &mut *self.changes.lock();
         for (page, inside, part) in pieces(offset, data.len()) {
             let changed = match pages.entry(page) {
@@ -107,7 +107,7 @@ impl StorageBackend for CopyOnWrite {
         Ok(())
     }
 
-    fn set_len(&self, new: u64) -> io::Result<()> {
+    fn set_len(&self, new: u64) -> Result<(), BackendError> {
         let Changes { length, visible, pages } = &mut *self.changes.lock();
         (*length, *visible) = (new, new.min(*visible));
         for (page, bytes) in pages {
@@ -116,11 +116,11 @@ impl StorageBackend for CopyOnWrite {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 
@@ -138,7 +138,7 @@ impl StorageBackend for CopyOnWrite {
 mod tests {
     use std::fs;
 
-    use redb::{ReadableDatabase as _, TableDefinition};
+    use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
 
     use super::*;
 

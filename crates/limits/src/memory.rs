@@ -90,7 +90,7 @@ impl MemoryBudget {
         let Counts { max, used, refusals, was_full, whole } = &*self.0;
         let add =
             |used: usize| used.checked_add(bytes).filter(|sum| sum.saturating_add(spare) <= *max);
-        if used.fetch_update(Relaxed, Relaxed, add).is_ok() {
+        if used.try_update(Relaxed, Relaxed, add).is_ok() {
             if whole.as_ref().is_none_or(|whole| whole.take(bytes, 0)) {
                 return true;
             }

@@ -3,7 +3,7 @@
 use alloy_primitives::{U256, keccak256, uint};
 use p256::{
     AffinePoint, ProjectivePoint, Scalar,
-    elliptic_curve::{ops::Reduce as _, point::DecompressPoint as _, sec1::ToEncodedPoint as _},
+    elliptic_curve::{ops::Reduce as _, point::DecompressPoint as _, sec1::ToSec1Point as _},
 };
 use revm::precompile::{Crypto as _, DefaultCrypto, secp256r1::verify_impl};
 
@@ -39,7 +39,7 @@ fn random(seed: u64, index: u64) -> U256 {
 }
 
 fn scalar(number: U256) -> Scalar {
-    Scalar::reduce_bytes(&number.to_be_bytes::<32>().into())
+    Scalar::reduce(&p256::FieldBytes::from(number.to_be_bytes::<32>()))
 }
 
 fn number(scalar: Scalar) -> U256 {
@@ -47,7 +47,7 @@ fn number(scalar: Scalar) -> U256 {
 }
 
 fn coordinates(point: ProjectivePoint) -> [U256; 2] {
-    let encoded = point.to_affine().to_encoded_point(false);
+    let encoded = point.to_affine().to_sec1_point(false);
     [encoded.x(), encoded.y()].map(|it| U256::from_be_slice(it.unwrap()))
 }
 

@@ -92,8 +92,8 @@ impl Observed {
         let Place::Slot(account, slot) = place else { return place.account() == address };
         let outer = |slot: &U256| {
             let (hash, bytes) = self.keys.preimages.range(..=*slot).next_back()?;
-            Some(U256::from_be_bytes::<32>(*bytes.last_chunk()?))
-                .filter(|_| (*slot - *hash).bit_len() <= 64)
+            ((*slot - *hash).bit_len() <= 64)
+                .then_some(U256::from_be_bytes::<32>(*bytes.last_chunk()?))
         };
         let mut slots = std::iter::successors(Some(slot), outer).take(MAX_DEPTH);
         account == address || slots.any(|it| self.has_key(it, &address[..]))

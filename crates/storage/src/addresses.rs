@@ -150,7 +150,7 @@ impl Run {
         let mut table = transaction.open_table(POSTINGS)?;
         let mut taken = Vec::new();
         let keys = (self.first, &[][..])..(self.first, &[u8::MAX][..]);
-        for entry in table.extract_from_if(keys, |_, _| true)? {
+        for entry in table.extract_if(keys, |_, _| true)? {
             let (key, places) = entry?;
             taken.push((key.value().1.to_vec(), decode(places.value(), self.first..=self.last)?));
         }
@@ -201,13 +201,8 @@ impl AddressIndex {
                     .create(true)
                     .truncate(false)
                     .open(path);
-                redb::backends::FileBackend::new(file.map_err(StorageError::io(path))?).and_then(
-                    |file| {
-                        builder
-                            .set_cache_size(CACHE_BYTES)
-                            .create_with_backend(checked::CheckedFile(file))
-                    },
-                )
+                let file = redb::backends::FileBackend::new(file.map_err(StorageError::io(path))?);
+                builder.set_cache_size(CACHE_BYTES).create_with_backend(checked::CheckedFile(file))
             }
             None => builder
                 .set_cache_size(CACHE_BYTES / 16)

@@ -77,8 +77,7 @@ pub(crate) struct Lock(FileBackend);
 impl Lock {
     pub(crate) fn take(path: &Path) -> Result<Self, StorageError> {
         let file = File::options().read(true).write(true).open(path);
-        let file = file.map_err(Into::into).and_then(FileBackend::new);
-        let lock = Self(file.map_err(|error| open_error(path, error))?);
+        let lock = Self(FileBackend::new(file.map_err(|error| open_error(path, error.into()))?));
         // Some file systems have no locks.
         match lock.0.try_lock_range(Unbounded, Unbounded) {
             Ok(false) => Err(StorageError::InUse { path: path.to_owned() }),
@@ -231,6 +230,7 @@ pub(crate) fn write_version_file(path: &Path) -> Result<(), StorageError> {
     let transaction = redb.begin_write()?;
     schema::write_version(&transaction)?;
     transaction.commit()?;
-    redb.compact().map_err(|error| StorageError::Redb(Box::new(error.into())))?;
+    redb.compact(redb::CompactionMode::Balanced)
+        .map_err(|error| StorageError::Redb(Box::new(error.into())))?;
     Ok(())
 }

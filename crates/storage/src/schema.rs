@@ -4,7 +4,7 @@
 //! with only the version 5, so that an older release refuses the directory and does not take it for an empty one. The
 //! folder stores the actual version, which can be higher.
 
-use redb::{ReadableDatabase as _, TableDefinition, WriteTransaction};
+use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition, WriteTransaction};
 
 use crate::{
     StorageError,

@@ -60,7 +60,7 @@ pub(crate) enum Value {
     Prefixed(Slice),
     /// A part of a [page](pages::Page).
     InPage(Arc<[u8]>, Range<usize>),
-    Redb(redb::AccessGuard<'static, &'static [u8]>),
+    Redb(redb::OwnedAccessGuard<&'static [u8]>),
 }
 
 impl Deref for Value {

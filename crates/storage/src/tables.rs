@@ -230,7 +230,7 @@ pub(crate) fn leaf_keys(trie: TrieKey, path: &Nibbles) -> (Table, LeafKey, LeafK
 }
 
 /// The key of an account or of a slot.
-pub(crate) type LeafKey = SmallVec<[u8; 64]>;
+pub(crate) type LeafKey = SmallVec<u8, 64>;
 
 /// Returns the smallest and the largest key that start with `path`.
 pub(crate) fn bounds(path: &Nibbles) -> (B256, B256) {

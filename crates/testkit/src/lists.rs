@@ -161,7 +161,7 @@ pub fn wrong_lists(list: &[AccountChanges]) -> Vec<(String, Vec<AccountChanges>)
             change_list("with another balance", &|list| {
                 list[at].balance_changes[0].post_balance ^= U256::ONE;
             });
-            change_list("without a balance", &|list| list[at].balance_changes.truncate(0));
+            change_list("without a balance", &|list| list[at].balance_changes.clear());
             change_list("with a balance at another step", &|list| {
                 list[at].balance_changes[0].block_access_index.0 ^= 1;
             });
@@ -183,7 +183,7 @@ pub fn wrong_lists(list: &[AccountChanges]) -> Vec<(String, Vec<AccountChanges>)
             });
         }
         if !account.storage_reads.is_empty() {
-            change_list("without a read", &|list| list[at].storage_reads.truncate(0));
+            change_list("without a read", &|list| list[at].storage_reads.clear());
         }
     }
     change_list("with an account that is never accessed", &|list| {

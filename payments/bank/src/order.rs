@@ -9,7 +9,7 @@
 
 use std::io::Write;
 
-use bitcoin_hashes::{Hash as _, HashEngine as _, sha256};
+use bitcoin_hashes::{HashEngine as _, sha256};
 use jiff::{Timestamp, civil::Date};
 use rust_decimal::Decimal;
 

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use bitcoin_hashes::{Hash as _, sha256};
+use bitcoin_hashes::sha256;
 use iban::IbanLike as _;
 use jiff::{Timestamp, civil::Date};
 use rust_decimal::Decimal;

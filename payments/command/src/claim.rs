@@ -63,7 +63,10 @@ pub(crate) async fn run(args: ClaimArgs) -> anyhow::Result<()> {
     check_versions(directory)?;
     let is_shop = directory.join(store::FILE).exists();
     if (args.watch || !is_shop) && !directory.join(SEED_PHRASE_FILE).exists() {
-        write_secret(&directory.join(SEED_PHRASE_FILE), &Mnemonic::generate(12)?.to_string())?;
+        write_secret(
+            &directory.join(SEED_PHRASE_FILE),
+            &Mnemonic::generate(bip39::WordCount::Words12)?.to_string(),
+        )?;
     }
     let chain = connect(ChainNode::new(&args.chain), directory).await.context("--chain")?;
     show_funds(chain.clone()).await?;

@@ -166,7 +166,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     }
     let words = match &args.words {
         Some(path) => words::read(path)?,
-        None => Mnemonic::generate(12)?,
+        None => Mnemonic::generate(bip39::WordCount::Words12)?,
     };
     fs::create_dir_all(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;

@@ -34,7 +34,7 @@ use std::{
 };
 
 use bitcoin::{Amount, ScriptBuf, WPubkeyHash, hashes::Hash as _};
-use rand::Rng as _;
+use rand::RngExt as _;
 use warpline_peg::{PegOut, Sweep, Version};
 
 use self::{

@@ -107,7 +107,7 @@ impl Fees {
         // A clock that was set back must not put the refresh off.
         let is_due = |due: u64| start >= due || due - start > SERVER_INTERVAL_S;
         let claim = |due| is_due(due).then_some(start + SERVER_INTERVAL_S);
-        if self.due.fetch_update(Relaxed, Relaxed, claim).is_err() {
+        if self.due.try_update(Relaxed, Relaxed, claim).is_err() {
             return;
         }
         let interval_s = match (self.refresh(), self.sources.first()) {

@@ -10,7 +10,7 @@ use ldk_node::lightning::{
     io,
     util::persist::{KVStore, KVStoreSync},
 };
-use redb::{TableDefinition, WriteTransaction};
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use warpline_till::store::{Store, StoreError};
 
 /// LDK's data by namespace and key.

@@ -20,7 +20,7 @@ use bitcoin::{
     taproot::{ControlBlock, LeafVersion, TapNodeHash, TaprootBuilder, TaprootSpendInfo},
     transaction::{InputWeightPrediction, Version},
 };
-use miniscript::descriptor::{Tr, checksum::desc_checksum};
+use miniscript::descriptor::{Tr, checksum};
 use serde::{Deserialize, Serialize};
 
 use crate::version::Rules;
@@ -251,8 +251,11 @@ impl Peg {
         let descriptor = format!("tr({key},{{{operators},{timelocked}}})");
         let treasury: Tr<XOnlyPublicKey> = descriptor.parse().expect("a valid descriptor");
         let info = treasury.spend_info();
-        let scripts = treasury.iter_scripts().zip([&operators, &emergency]);
-        let mut leaves = scripts.map(|((_, it), signers)| Leaf::new(it.encode(), &info, signers));
+        let mut leaves = info.leaves().zip([&operators, &emergency]).map(|(leaf, signers)| Leaf {
+            script: leaf.script().to_owned(),
+            control: leaf.control_block().serialize(),
+            signers: signers.clone(),
+        });
         let mut next = || leaves.next().expect("the descriptor has two leaves");
         let (treasury_leaf, emergency_leaf) = (next(), next());
         drop(leaves);
@@ -299,10 +302,9 @@ impl Peg {
         let public = format!("{:#}", self.treasury);
         let secret =
             public.replace(&key.inner.x_only_public_key(&SECP).0.to_string(), &key.to_wif());
-        desc_checksum(&secret)
-            .ok()
-            .filter(|_| secret != public)
-            .map(|sum| format!("{secret}#{sum}"))
+        let mut engine = checksum::Engine::new();
+        engine.input(&secret).ok()?;
+        (secret != public).then(|| format!("{secret}#{}", engine.checksum()))
     }
 
     /// The address of the treasury. Payments after the first one are peg-ins with

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use alloy_primitives::{Address, B256, U256};
-use redb::{TableDefinition, TableError, WriteTransaction};
+use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{
     ChainNode, ChainNodeError, Receipt,

@@ -183,7 +183,9 @@ impl Channel {
     /// The entry in the database. Each voucher rewrites it with its whole page, and a page has room for three times
     /// as many entries in postcard as in JSON.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, Vec::with_capacity(320)).expect("each sequence has a length")
+        let mut entry = Vec::with_capacity(320);
+        postcard::to_extend(self, &mut entry).expect("each sequence has a length");
+        entry
     }
 
     /// Decodes a stored channel. Totals out of order are corruption, which

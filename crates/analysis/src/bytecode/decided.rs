@@ -11,7 +11,7 @@
 use std::rc::Rc;
 
 use alloy_primitives::U256;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::{
     operator::Operator,
@@ -103,7 +103,7 @@ struct Judge<'a> {
 }
 
 /// Terms with the same value.
-type Equals = SmallVec<[TermId; MAX_EQUALS]>;
+type Equals = SmallVec<TermId, MAX_EQUALS>;
 
 impl Judge<'_> {
     /// Remembers that `word` is non-zero (`holds`) or zero. Returns false for a contradiction.
@@ -173,7 +173,7 @@ impl Judge<'_> {
     fn truth_of_bits(&mut self, word: TermId) -> Option<bool> {
         let (word, tested) = self.masked(word);
         let equals = self.equals(word);
-        let (mut zeros, mut set) = (U256::ZERO, SmallVec::<[U256; 2]>::new());
+        let (mut zeros, mut set) = (U256::ZERO, SmallVec::<U256, 2>::new());
         for comparison in self.decided.0.iter().filter(|it| it.right == ZERO) {
             let (other, bits) = self.masked(comparison.left);
             match (equals.contains(&other), comparison.orders) {
@@ -296,7 +296,7 @@ impl Judge<'_> {
 
     /// `word`, and words that the path found equal to it.
     fn equals(&mut self, word: TermId) -> Equals {
-        let mut equals: Equals = smallvec![word];
+        let mut equals = Equals::from([word]);
         let mut next = 0;
         // Many words are zero. Their other comparisons add nothing to the value of a constant.
         while let Some(word) = equals.get(next).filter(|it| self.terms.as_constant(**it).is_none())

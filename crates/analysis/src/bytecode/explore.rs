@@ -166,7 +166,7 @@ struct Shape {
     pc: u32,
     height: usize,
     /// Possible jump destinations on the stack, with their positions.
-    returns: SmallVec<[(usize, TermId); 8]>,
+    returns: SmallVec<(usize, TermId), 8>,
 }
 
 /// The progress of widening for states of one [`Shape`].

@@ -37,7 +37,7 @@ pub(crate) struct Memory {
     /// The region with constant offsets. Parts without a piece are zero.
     fixed: Region,
     /// The regions relative to pointers, the latest last. Parts without a piece are unknown.
-    relative: SmallVec<[(TermId, Region); 1]>,
+    relative: SmallVec<(TermId, Region), 1>,
     /// Pointers always refer to offsets of at least `reserved`.
     reserved: u32,
 }
@@ -278,7 +278,7 @@ impl Region {
         }
         let first = self.0.partition_point(|piece| piece.end <= new.start);
         let count = self.0[first..].partition_point(|piece| piece.start < new.end);
-        let mut pieces = SmallVec::<[Piece; 3]>::new();
+        let mut pieces = SmallVec::<Piece, 3>::new();
         if let Some(before) = self.0[first..first + count].first()
             && before.start < new.start
         {

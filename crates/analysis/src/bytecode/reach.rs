@@ -14,7 +14,7 @@ const MAX_ALTERNATIVES: usize = 4;
 /// Every path to a node satisfies at least one of these sets of conditions.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
-    alternatives: SmallVec<[Decided; 1]>,
+    alternatives: SmallVec<Decided, 1>,
     /// Whether the only alternative is the common part of all paths. From then on it only shrinks,
     /// so each node changes a bounded number of times.
     is_merged: bool,

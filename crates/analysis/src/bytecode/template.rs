@@ -160,10 +160,10 @@ impl Template {
                 load(inputs.this, slot)
             }
             Expr::Keccak { words, length } => {
-                let mut preimage = SmallVec::<[u8; 128]>::new();
+                let mut preimage = SmallVec::<u8, 128>::new();
                 for word in words {
                     let word = word.fill(inputs, load)?;
-                    preimage.extend_from_slice(&word.to_be_bytes::<32>());
+                    preimage.extend(word.to_be_bytes::<32>());
                 }
                 preimage.truncate(*length as usize);
                 Some(keccak256(&preimage).into())

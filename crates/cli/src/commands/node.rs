@@ -151,11 +151,10 @@ impl NodeArgs {
     }
 
     const fn is_in_cluster(&self) -> bool {
-        #[cfg(feature = "cluster")]
-        if self.cluster.is_given() {
-            return true;
+        cfg_select! {
+            feature = "cluster" => self.cluster.is_given(),
+            _ => false,
         }
-        false
     }
 
     /// The chain, its upstream node, and the other nodes.

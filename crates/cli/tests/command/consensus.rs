@@ -15,7 +15,7 @@ use alloy_eips::{
 };
 use alloy_primitives::{B256, Bytes, Signature};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
-use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
+use bitcoin_hashes::{Hash as _, HashEngine as _, HmacEngine, sha256};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use warpline_testkit::{
@@ -30,9 +30,9 @@ pub(crate) fn authorization(secret: &[u8]) -> String {
     let claims = json!({ "iat": UNIX_EPOCH.elapsed().unwrap().as_secs() });
     let parts = [json!({ "alg": "HS256", "typ": "JWT" }), claims];
     let signed = parts.map(|part| BASE64.encode(part.to_string())).join(".");
-    let mut hmac = HmacEngine::<sha256::Hash>::new(secret);
+    let mut hmac = HmacEngine::<sha256::HashEngine>::new(secret);
     hmac.input(signed.as_bytes());
-    let signature = BASE64.encode(Hmac::from_engine(hmac).to_byte_array());
+    let signature = BASE64.encode(hmac.finalize().to_byte_array());
     format!("Bearer {signed}.{signature}")
 }
 

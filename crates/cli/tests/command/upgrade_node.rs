@@ -5,7 +5,7 @@
 use std::{fs, path::Path};
 
 use assert_cmd::assert::Assert;
-use redb::{ReadableDatabase as _, TableDefinition};
+use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use serde_json::{Value, json};
 use warpline_storage::SCHEMA_VERSION;
 use warpline_testkit::{harness::retry, sample};

@@ -93,8 +93,8 @@ fn compare(signed: &[Signed]) -> (usize, usize) {
 
 /// The signature whose point is `nonce G`, and whose key is the sum with these factors.
 fn crafted(nonce: U256, of_point: U256, of_generator: U256) -> Signed {
-    let secret = SecretKey::from_byte_array(&nonce.to_be_bytes()).unwrap();
-    let point = PublicKey::from_secret_key_global(&secret).serialize();
+    let secret = SecretKey::from_secret_bytes(nonce.to_be_bytes()).unwrap();
+    let point = PublicKey::from_secret_key(&secret).serialize();
     let r = U256::from_be_slice(&point[1..]);
     let hash = ORDER.negate(of_generator.mul_mod(r, N));
     (Signature::new(r, of_point.mul_mod(r, N), point[0] == 3), hash.into())

@@ -97,7 +97,7 @@ impl Allowance {
         let ahead = gas.saturating_mul(4).checked_next_power_of_two().unwrap_or(u64::MAX);
         let all = signed(for_workers(ahead.min(self.limit), self.workers));
         let grow = |granted: i64| (granted < all).then_some(all);
-        let Ok(granted) = self.granted.fetch_update(Relaxed, Relaxed, grow) else { return false };
+        let Ok(granted) = self.granted.try_update(Relaxed, Relaxed, grow) else { return false };
         self.undrawn.fetch_add(all - granted, Relaxed);
         true
     }
@@ -141,7 +141,7 @@ impl Share<'_> {
         let take = |free: i64| (free > 0).then(|| free - 1);
         self.has_ticket = !has_waited
             && allowance.admits_with_ticket(step)
-            && allowance.tickets.fetch_update(Relaxed, Relaxed, take).is_ok();
+            && allowance.tickets.try_update(Relaxed, Relaxed, take).is_ok();
         self.has_ticket
     }
 
@@ -161,7 +161,7 @@ impl Share<'_> {
         let Allowance { undrawn, portion, .. } = self.allowance;
         let drawn = |left: i64| missing.max(*portion).min(left);
         let draw = |left| (left >= missing).then(|| left - drawn(left));
-        undrawn.fetch_update(Relaxed, Relaxed, draw).map(|left| self.held += drawn(left)).is_ok()
+        undrawn.try_update(Relaxed, Relaxed, draw).map(|left| self.held += drawn(left)).is_ok()
     }
 
     /// Takes the gas that an execution has spent.

@@ -86,7 +86,7 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     /// Whether the transaction read a slot that `watched` wrote.
     saw_watched: bool,
     /// The accounts that `watched` wrote and the transaction read.
-    watched_accounts: SmallVec<[AccountRef; 2]>,
+    watched_accounts: SmallVec<AccountRef, 2>,
     reads: ReadSet,
     recorder: Recorder,
     registers: Registers,

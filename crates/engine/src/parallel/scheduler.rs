@@ -262,7 +262,7 @@ impl Scheduler {
         if !self.hooks.spuriously(Site::Next, next) {
             return Some(next);
         }
-        let mut others = Freed::from_slice(&[next]);
+        let mut others = Freed::from([next]);
         let ahead = 1..self.hooks.look_ahead(next);
         others.extend(ahead.map_while(|_| self.next_in_order(claimed, forecast)));
         let last = others.pop();

@@ -42,7 +42,7 @@ pub fn bloom_of(logs: &[Log]) -> Bloom {
     });
     HASHES.with_borrow_mut(|hashes| {
         loop {
-            let mut unknown = SmallVec::<[&[u8]; TOGETHER]>::new();
+            let mut unknown = SmallVec::<&[u8], TOGETHER>::new();
             while unknown.len() < TOGETHER
                 && let Some(input) = inputs.next()
             {

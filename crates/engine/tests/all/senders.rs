@@ -18,7 +18,7 @@ impl SenderSource for Known {
     }
 
     fn recover_part(&self) -> bool {
-        self.1.fetch_update(Relaxed, Relaxed, |open| open.checked_sub(1)).is_ok()
+        self.1.try_update(Relaxed, Relaxed, |open| open.checked_sub(1)).is_ok()
     }
 
     fn open_parts(&self) -> usize {

@@ -51,7 +51,7 @@ pub(crate) fn exchange(
 /// Repeats the [`exchange`] until the task is cancelled.
 pub(crate) async fn gossip(reader: &ChainReader, peer: Connection) {
     let mut has_failed = false;
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let (reader, peer) = (reader.clone(), Connection::clone(&peer));
         // Equal heights can hide that two nodes disagree about a change of operators (`docs/design/finality.md`).
         let compares_all = has_failed || round.is_multiple_of(FULL_SYNC_ROUNDS);

@@ -220,8 +220,6 @@ fn set_slot(context: &mut Context<'_>, (address, slot): Slot, value: U256) {
 }
 
 fn address_of_key(key: U256) -> Option<Address> {
-    let key = secp256k1::SecretKey::from_byte_array(&key.to_be_bytes()).ok()?;
-    Some(Address::from_raw_public_key(
-        &key.public_key(secp256k1::SECP256K1).serialize_uncompressed()[1..],
-    ))
+    let key = secp256k1::SecretKey::from_secret_bytes(key.to_be_bytes()).ok()?;
+    Some(Address::from_raw_public_key(&key.public_key().serialize_uncompressed()[1..]))
 }

@@ -146,8 +146,8 @@ impl Tracker {
                     false => (*it == Taint::NONE).then_some(*word),
                 }
             });
-        let code = Some(interpreter.bytecode.original_byte_slice())
-            .filter(|_| self.branches <= MAX_BRANCHES);
+        let code =
+            (self.branches <= MAX_BRANCHES).then(|| interpreter.bytecode.original_byte_slice());
         let revert = code.and_then(|it| branch::revert(it, other, stack.collect()));
         for term in terms {
             let usage = &mut self.taints.usages[term.source];

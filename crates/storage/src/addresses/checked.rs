@@ -5,7 +5,7 @@
 
 use std::{io, ops::Range};
 
-use redb::{StorageBackend, backends::FileBackend};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 use warpline_format::frame;
 
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -44,16 +44,17 @@ impl CheckedFile {
 }
 
 impl StorageBackend for CheckedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.len()?.div_ceil(STORED_PAGE_BYTES as u64) * PAGE_BYTES as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let (position, part) = locate(offset, out.len());
-        self.read_pages(position, part.end).map(|pages| out.copy_from_slice(&pages[part]))
+        out.copy_from_slice(&self.read_pages(position, part.end)?[part]);
+        Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let (position, part) = locate(offset, data.len());
         let is_page_aligned = part.start == 0 && part.end.is_multiple_of(PAGE_BYTES);
         let mut pages =
@@ -63,11 +64,11 @@ impl StorageBackend for CheckedFile {
         self.0.write(position, &stored.concat())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.0.set_len(length.div_ceil(PAGE_BYTES as u64) * STORED_PAGE_BYTES as u64)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
 }
@@ -78,13 +79,14 @@ mod tests {
 
     #[test]
     fn a_read_gets_what_was_written_or_an_error() {
-        let file = CheckedFile(FileBackend::new(tempfile::tempfile().unwrap()).unwrap());
+        let file = CheckedFile(FileBackend::new(tempfile::tempfile().unwrap()));
         file.set_len(3 * PAGE_BYTES as u64).unwrap();
         file.write(4094, &[1, 2, 3]).unwrap();
         let mut found = [9; 5];
         file.read(4093, &mut found).unwrap();
         assert_eq!((found, file.len().unwrap()), ([0, 1, 2, 3, 0], 3 * PAGE_BYTES as u64));
         file.0.write(5000, &[8]).unwrap();
-        assert_eq!(file.read(4093, &mut found).unwrap_err().kind(), io::ErrorKind::InvalidData);
+        let error = io::Error::from(file.read(4093, &mut found).unwrap_err());
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }

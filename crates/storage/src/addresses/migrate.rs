@@ -42,11 +42,11 @@ pub(super) fn run(path: &Path) -> Result<(), StorageError> {
 fn copy(from: &Path, version: u32, to: &Path) -> io::Result<()> {
     let (from, mut stored) =
         (File::open(from)?, vec![0; if version == 1 { PAGE_BYTES } else { PAGE_BYTES + 4 }]);
-    let to = CheckedFile(FileBackend::new(File::create(to)?).map_err(io::Error::other)?);
+    let to = CheckedFile(FileBackend::new(File::create(to)?));
     for (index, offset) in (0..).zip((0..from.metadata()?.len()).step_by(stored.len())) {
         disk::read_at(&from, &mut stored, offset)?;
         let page = if version == 1 { Some(&*stored) } else { frame::legacy::page(&stored) };
         to.write(index * PAGE_BYTES as u64, page.ok_or_else(damaged)?)?;
     }
-    to.sync_data()
+    Ok(to.sync_data()?)
 }

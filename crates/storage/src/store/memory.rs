@@ -80,11 +80,11 @@ impl Memory {
 
 impl Snapshot {
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
-        Ok(self.0[table as usize].get(key)?.map(Value::Redb))
+        Ok(self.0[table as usize].get_owned(key)?.map(Value::Redb))
     }
 
     pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
-        match self.0[table as usize].range::<&[u8]>(first..=last) {
+        match self.0[table as usize].range_owned(first..=last) {
             Ok(entries) => Box::new(entries.map(|entry| {
                 let (key, value) = entry?;
                 Ok((Value::Redb(key), Value::Redb(value)))

@@ -82,9 +82,9 @@ pub(super) struct Snapshot {
 /// The name and the contents of a file.
 type ManifestFile = (String, Vec<u8>);
 
-fn prefixed_key(table: Table, key: &[u8]) -> SmallVec<[u8; 96]> {
-    let mut prefixed = SmallVec::from_slice(&[table as u8]);
-    prefixed.extend_from_slice(key);
+fn prefixed_key(table: Table, key: &[u8]) -> SmallVec<u8, 96> {
+    let mut prefixed = SmallVec::from([table as u8]);
+    prefixed.extend(key);
     prefixed
 }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use alloy_primitives::U256;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tempfile::{TempDir, tempdir};
 use warpline_harness::files_in;
 use warpline_storage::{Database, DatabaseOptions, Durability, ExecutedBlock, StorageError};

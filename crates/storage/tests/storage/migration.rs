@@ -6,7 +6,7 @@ use alloy_eips::eip4788::BEACON_ROOTS_ADDRESS;
 use alloy_primitives::{Bytes, keccak256};
 use proptest::prelude::*;
 use rand::{SeedableRng as _, rngs::StdRng};
-use redb::{StorageBackend, TableDefinition};
+use redb::{BackendError, StorageBackend, TableDefinition};
 use warpline_harness::sample;
 use warpline_primitives::{Account, AccountDiff};
 use warpline_storage::{Database, DatabaseOptions, Durability, SCHEMA_VERSION, StorageError};
@@ -46,26 +46,29 @@ impl Filling {
 }
 
 impl StorageBackend for Filling {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.disk.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.disk.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.space().and_then(|()| self.disk.set_len(len))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        self.space()?;
+        self.disk.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.space().and_then(|()| self.disk.sync_data())
+    fn sync_data(&self) -> Result<(), BackendError> {
+        self.space()?;
+        self.disk.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let space = self.space();
         let written = if space.is_ok() { data.len() } else { data.len() / 1024 * 512 };
-        self.disk.write(offset, &data[..written]).and(space)
+        self.disk.write(offset, &data[..written])?;
+        Ok(space?)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alloy_primitives::{Address, B256, U256, keccak256};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_primitives::{Account, AccountDiff, MemoryState, StateDiff, StateSource as _};
 use warpline_storage::{Database, Durability};
 use warpline_trie::{Nibbles, NodeUpdates};

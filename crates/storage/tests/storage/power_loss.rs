@@ -10,8 +10,8 @@ use std::{
 };
 
 use crate::common::{Change, Step, append_after, assert_state, genesis, step};
-use rand::{Rng, SeedableRng, rngs::StdRng};
-use redb::StorageBackend;
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
+use redb::{BackendError, StorageBackend};
 use warpline_storage::{Database, Durability};
 
 /// Size of the smallest unit that a disk writes atomically.
@@ -50,19 +50,19 @@ impl Recording {
 }
 
 impl StorageBackend for Recording {
-    fn len(&self) -> Result<u64, io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().bytes.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let disk = self.0.lock().unwrap();
         let from = usize::try_from(offset).unwrap();
         let bytes = disk.bytes.get(from..from + out.len());
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut disk = self.0.lock().unwrap();
         let len = usize::try_from(len).unwrap();
         disk.bytes.resize(len, 0);
@@ -70,12 +70,12 @@ impl StorageBackend for Recording {
         Ok(())
     }
 
-    fn sync_data(&self) -> Result<(), io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.lock().unwrap().events.push(Event::Sync);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut disk = self.0.lock().unwrap();
         let from = usize::try_from(offset).unwrap();
         disk.bytes.get_mut(from..from + data.len()).unwrap().copy_from_slice(data);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use alloy_primitives::{Address, B256};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_storage::{
     AddressIndex, AddressTerm, Database, DatabaseOptions, LogQuery, TransactionPlace,
 };

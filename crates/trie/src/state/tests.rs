@@ -347,7 +347,7 @@ fn embedded_nodes_are_stored_only_when_they_grow() {
 fn a_read_of_a_damaged_node_fails() {
     let state: State = (0_u8..20).map(|n| (B256::repeat_byte(n * 7), Default::default())).collect();
     let (tables, root) = tables_of(&state);
-    let path = *tables.read().nodes.keys().map(|(_, path)| path).last().unwrap();
+    let path = *tables.read().nodes.keys().map(|(_, path)| path).next_back().unwrap();
     let other = tables.read().nodes.values().next().unwrap().clone();
     tables.write_tables().nodes.insert((TrieKey::Accounts, path), other.clone());
     let trie = StateTrie::from_source(root, Arc::new(tables));

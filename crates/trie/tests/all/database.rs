@@ -172,8 +172,7 @@ struct Switching(AtomicUsize, ReadMode);
 
 impl Readers for Switching {
     fn mode(&self) -> ReadMode {
-        let left =
-            self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
+        let left = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
         if left.is_ok() { ReadMode::Cores } else { self.1 }
     }
 }

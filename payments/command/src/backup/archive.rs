@@ -176,7 +176,8 @@ impl Archive {
         ensure!(self.zip.index_for_name(RECORDS_FILE).is_some(), "it has no {RECORDS_FILE}");
         for index in 0..self.zip.len() {
             let mut entry = self.zip.by_index(index)?;
-            let name = match entry.name() {
+            let packed_name = entry.name()?.into_owned();
+            let name = match packed_name.as_str() {
                 MANIFEST_FILE => continue,
                 RECORDS_FILE => store::FILE,
                 name => name,
@@ -185,7 +186,7 @@ impl Archive {
             let is_stored = entry.compression() == CompressionMethod::Stored;
             ensure!(is_stored, "another program has packed {name:?}");
             // No part of such a name leads out of the folder.
-            let is_allowed = entry.name() == RECORDS_FILE || name.split('/').all(belongs_in_backup);
+            let is_allowed = packed_name == RECORDS_FILE || name.split('/').all(belongs_in_backup);
             ensure!(is_allowed, "it contains {name:?}");
             let path = to.join(name);
             let folder = path.parent().unwrap_or(to);

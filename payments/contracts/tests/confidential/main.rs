@@ -7,7 +7,7 @@ mod world;
 
 use alloy_primitives::{aliases::U48, keccak256};
 use alloy_sol_types::{SolCall, SolValue as _, sol};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_coin::confidential::{
     Contract::{collectCall, depositCall, payCall, registerCall, setLimitsCall, withdrawCall},
     Party, registration,

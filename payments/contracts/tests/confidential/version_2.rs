@@ -2,7 +2,7 @@
 
 use alloy_primitives::{Address, B256, TxKind, U256, aliases::U48};
 use alloy_sol_types::{SolCall, SolValue as _};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_coin::{
     confidential::{
         Contract::{

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use alloy_primitives::{B256, U256};
 use bitcoin::{Amount, ScriptBuf, TxOut, Txid};
-use rand::Rng as _;
+use rand::RngExt as _;
 use warpline_primitives::Key;
 
 use super::{

@@ -3,7 +3,7 @@
 use std::{array, sync::Arc};
 
 use bitcoin::{BlockHash, FeeRate, hashes::Hash as _};
-use rand::{Rng as _, seq::IndexedRandom as _};
+use rand::{RngExt as _, seq::IndexedRandom as _};
 use warpline_peg::Version;
 
 use super::{

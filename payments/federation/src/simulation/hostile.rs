@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::{B256, U256};
 use rand::{
-    Rng as _,
+    RngExt as _,
     seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _},
 };
 use warpline_chain::{Credits, OperatorChange};

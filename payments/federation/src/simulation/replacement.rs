@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use alloy_primitives::Address;
 use bitcoin::{OutPoint, ScriptBuf, XOnlyPublicKey, secp256k1::schnorr::Signature};
-use rand::{Rng as _, seq::IteratorRandom as _};
+use rand::{RngExt as _, seq::IteratorRandom as _};
 use warpline_peg::{Group, Handover, Peg};
 
 use super::{
@@ -32,7 +32,7 @@ impl World {
     /// replaced.
     pub(super) fn elect(&mut self) {
         let count = self.rng.random_range(2..=SIGNERS);
-        let keys = (0..SIGNERS).map(public_key).choose_multiple(&mut self.rng, count);
+        let keys = (0..SIGNERS).map(public_key).sample(&mut self.rng, count);
         let group = Group::new(self.rng.random_range(2..=count.min(3)), keys).unwrap();
         self.choose(group);
     }

@@ -83,9 +83,9 @@ impl World {
     }
 
     fn obey_repetition(&mut self) {
-        for at in 0..MACHINES {
-            let block = self.nodes[at].finalized();
-            let disk = &mut self.nodes[at].disk;
+        for node in self.nodes.iter_mut().take(MACHINES) {
+            let block = node.finalized();
+            let disk = &mut node.disk;
             disk.observed.head = Arc::clone(&block);
             disk.abandoned_heads.push(std::mem::replace(&mut disk.head, block));
         }

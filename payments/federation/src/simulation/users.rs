@@ -4,7 +4,7 @@ use alloy_primitives::{Address, U256, address};
 use alloy_sol_types::SolCall as _;
 use bitcoin::Amount;
 use rand::{
-    Rng as _,
+    RngExt as _,
     seq::{IndexedMutRandom as _, IndexedRandom as _, IteratorRandom as _},
 };
 use warpline_chain::PEG_ADDRESS;

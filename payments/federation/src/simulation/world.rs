@@ -14,7 +14,7 @@ use bitcoin::{
     key::{Keypair, Secp256k1},
 };
 use parking_lot::Mutex;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 use warpline_node::peg::Refusal;
 use warpline_peg::{Group, Version};
 

@@ -4,7 +4,7 @@
 
 mod handovers;
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_peg::{Anchor, Group, Version};
 
 use super::*;

@@ -246,7 +246,8 @@ fn a_payment_during_a_stop_is_booked_or_in_doubt() {
     {
         let (mut simulation, mut paid) = (Simulation::new(model, has_list), Vec::new());
         for index in 0..60 {
-            paid.extend(Some(simulation.sell()).filter(|_| index % 4 != 0));
+            let sale = simulation.sell();
+            paid.extend((index % 4 != 0).then_some(sale));
             simulation.run(4);
         }
         paid.iter().for_each(|it| simulation.pay(*it));

@@ -122,7 +122,7 @@ impl Keystore {
 pub(super) fn encrypt(key: &Key, password: &str) -> anyhow::Result<String> {
     let (log_n, r, p) = NEW_COST;
     let (salt, iv) = (rand::random::<[u8; 32]>(), B128::new(rand::random()));
-    let kdf = Kdf::Scrypt(scrypt::Params::new(log_n, r, p, DERIVED_BYTES).ok().context("scrypt")?);
+    let kdf = Kdf::Scrypt(scrypt::Params::new(log_n, r, p).ok().context("scrypt")?);
     let derived = kdf.derive(password, &salt)?;
     let ciphertext = apply_cipher(derived, iv, key.secret());
     let document = json!({
@@ -158,7 +158,7 @@ impl Kdf {
                      {MAX_SCRYPT_COST} for the product of all three"
                 );
                 let log_n = u8::try_from(n.trailing_zeros())?;
-                let params = scrypt::Params::new(log_n, r, p, DERIVED_BYTES).ok();
+                let params = scrypt::Params::new(log_n, r, p).ok();
                 let params = params.filter(|_| n > 1 && n.is_power_of_two());
                 Ok(Self::Scrypt(
                     params.with_context(|| format!("{found}, which RFC 7914 forbids"))?,
@@ -195,7 +195,8 @@ impl Kdf {
 
 /// Encrypts or decrypts, which is the same in counter mode.
 fn apply_cipher(derived: B256, iv: B128, mut data: B256) -> B256 {
-    let mut cipher = ctr::Ctr128BE::<aes::Aes128>::new(derived[..16].into(), &iv.0.into());
+    let key = B128::from_slice(&derived[..16]);
+    let mut cipher = ctr::Ctr128BE::<aes::Aes128>::new(&key.0.into(), &iv.0.into());
     cipher.apply_keystream(&mut data.0);
     data
 }

@@ -46,8 +46,11 @@ impl Ledger {
         watcher: &str,
         time: u64,
     ) -> Result<Vec<(u64, InvoiceId)>, StoreError> {
-        let entries =
-            self.store.read()?.open_table(EXPIRIES)?.range((watcher, 0, 0)..(watcher, time, 0))?;
+        let entries = self
+            .store
+            .read()?
+            .open_table(EXPIRIES)?
+            .range_owned((watcher, 0, 0)..(watcher, time, 0))?;
         entries
             .map(|entry| Ok(entry.map(|(key, _)| (key.value().1, InvoiceId(key.value().2)))?))
             .collect()

@@ -91,7 +91,7 @@ where
     while let Some(start) = next {
         let batch = move |transaction: &WriteTransaction| {
             let (mut batch, mut bytes, mut rest) = (Vec::new(), 0, None);
-            for entry in transaction.open_table(table)?.range::<K>((start, Bound::Unbounded))? {
+            for entry in transaction.open_table(table)?.range((start, Bound::Unbounded))? {
                 let (key, record) = entry?;
                 if bytes >= BATCH_BYTES {
                     rest = Some(Bound::Included(key.value()));

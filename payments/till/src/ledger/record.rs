@@ -403,7 +403,7 @@ pub(crate) fn mark_polled_until(
     now: Now,
 ) -> Result<Vec<InvoiceId>, StoreError> {
     let mut unpolled = transaction.open_table(UNPOLLED_EXPIRIES)?;
-    let ids = unpolled.extract_from_if(..(time, 0), |_, ()| true)?;
+    let ids = unpolled.extract_if(..(time, 0), |_, ()| true)?;
     let ids = ids.map(|entry| Ok(InvoiceId(entry?.0.value().1)));
     let ids = ids.collect::<Result<Vec<_>, redb::StorageError>>()?;
     drop(unpolled);

@@ -85,7 +85,7 @@ pub(crate) fn read(
     id: InvoiceId,
     now: Now,
 ) -> Result<Option<Record>, StoreError> {
-    let Some(stored) = read.open_table(INVOICES)?.get(id.0)? else {
+    let Some(stored) = read.open_table(INVOICES)?.get_owned(id.0)? else {
         return store::get(&read.open_table(LOST)?, LOST_NAME, id.0);
     };
     Ok(Some(

@@ -71,7 +71,7 @@ impl Shop {
         }
         let address = record.address.as_ref();
         let address = address.map(bitcoin::Address::assume_checked_ref);
-        let due = Some(summary.due).filter(|_| !record.awaits_amount());
+        let due = (!record.awaits_amount()).then_some(summary.due);
         let link = |address: &bitcoin::Address<NetworkChecked>| {
             let amount = due.map(|due| {
                 let amount = Amount::from_sat(due.sat_ceil());

@@ -81,7 +81,7 @@ pub fn forget_channels(path: &Path) -> Result<(), CopyError> {
             transaction.delete_table(table)?;
         }
         transaction.commit()?;
-        database.compact()?;
+        database.compact(redb::CompactionMode::Balanced)?;
         Ok(is_hub)
     };
     if forget()? { Err(CopyError::Hub) } else { Ok(()) }

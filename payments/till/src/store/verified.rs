@@ -44,7 +44,7 @@ impl VerifiedFile {
     /// The caller must let redb check the file's integrity, because the first read of a page is
     /// trusted.
     pub(super) fn open(path: &Path, damage_signal: DamageSignal) -> Result<Self, DatabaseError> {
-        let file = FileBackend::new(File::options().read(true).write(true).open(path)?)?;
+        let file = FileBackend::new(File::options().read(true).write(true).open(path)?);
         Ok(Self { file, path: path.to_owned(), checksums: Mutex::default(), damage_signal })
     }
 
@@ -91,34 +91,35 @@ macro_rules! forward_locks {
 }
 
 impl StorageBackend for VerifiedFile {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)?;
         self.each_page(offset, out, |known, found| {
             if *known.get_or_insert(found) != found {
                 self.damage_signal.send_replace(Some(Damage { path: self.path.clone() }));
             }
-        })
+        })?;
+        Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.each_page(offset, data, |known, written| *known = Some(written))?;
         self.file.write(offset, data)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.checksums.lock().truncate(usize::try_from(length).map_err(io::Error::other)? / PAGE);
         self.file.set_len(length)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -4,9 +4,9 @@ use std::{fmt, str::FromStr};
 
 use alloy_primitives::B256;
 use bip39::Mnemonic;
-use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha512};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
-use secp256k1::{PublicKey, SECP256K1, Scalar, SecretKey};
+use bitcoin_hashes::{Hash as _, HashEngine as _, HmacEngine, sha512};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use secp256k1::{Scalar, SecretKey};
 use warpline_workloads::Key;
 
 /// Marks a child that only the secret key can derive.
@@ -69,11 +69,11 @@ pub(super) fn keys(
 ) -> Result<Vec<Key>, secp256k1::Error> {
     let seed = phrase.to_seed_normalized("");
     let (secret, chain_code) = halves(b"Bitcoin seed", &[&seed]);
-    let root = Node { secret: SecretKey::from_slice(&secret)?, chain_code };
+    let root = Node { secret: SecretKey::from_secret_bytes(secret)?, chain_code };
     let accounts = path.0.iter().try_fold(root, |node, index| node.child(*index))?;
     (0..count)
         .map(|index| {
-            let secret = B256::from(accounts.child(index)?.secret.secret_bytes());
+            let secret = B256::from(accounts.child(index)?.secret.to_secret_bytes());
             Key::checked(secret).ok_or(secp256k1::Error::InvalidSecretKey)
         })
         .collect()
@@ -83,10 +83,10 @@ impl Node {
     fn child(&self, index: u32) -> Result<Self, secp256k1::Error> {
         let number = index.to_be_bytes();
         let (tweak, chain_code) = if index & HARDENED == 0 {
-            let public = PublicKey::from_secret_key(SECP256K1, &self.secret).serialize();
+            let public = self.secret.public_key().serialize();
             halves(&self.chain_code, &[&public, &number])
         } else {
-            halves(&self.chain_code, &[&[0], &self.secret.secret_bytes(), &number])
+            halves(&self.chain_code, &[&[0], &self.secret.to_secret_bytes(), &number])
         };
         let tweak = Scalar::from_be_bytes(tweak).map_err(|_| secp256k1::Error::InvalidTweak)?;
         Ok(Self { secret: self.secret.add_tweak(&tweak)?, chain_code })
@@ -95,9 +95,9 @@ impl Node {
 
 /// The two halves of HMAC-SHA512.
 fn halves(key: &[u8], parts: &[&[u8]]) -> ([u8; 32], [u8; 32]) {
-    let mut engine = HmacEngine::<sha512::Hash>::new(key);
+    let mut engine = HmacEngine::<sha512::HashEngine>::new(key);
     parts.iter().for_each(|part| engine.input(part));
-    let hash = Hmac::from_engine(engine).to_byte_array();
+    let hash = engine.finalize().to_byte_array();
     let (mut left, mut right) = ([0; 32], [0; 32]);
     left.copy_from_slice(&hash[..32]);
     right.copy_from_slice(&hash[32..]);

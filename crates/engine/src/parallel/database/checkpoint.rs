@@ -58,7 +58,7 @@ pub(super) struct Progress {
     compared_slots: usize,
     compared_steps: usize,
     /// The compared reads whose balance is not the final one. The execution may still come to depend on it.
-    shifted: SmallVec<[usize; 4]>,
+    shifted: SmallVec<usize, 4>,
     /// The time that the execution has waited to start long steps.
     pub(super) waited: Duration,
 }

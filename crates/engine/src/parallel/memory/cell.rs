@@ -15,8 +15,8 @@ pub(super) struct Cell<T> {
     /// The value in the parent state, if it was read.
     base: Option<T>,
     /// In ascending order.
-    versions: SmallVec<[(Version, T); 1]>,
-    readers: SmallVec<[Version; 4]>,
+    versions: SmallVec<(Version, T), 1>,
+    readers: SmallVec<Version, 4>,
 }
 
 impl<T> Default for Cell<T> {

@@ -137,6 +137,6 @@ impl Status {
     /// Moves to `to` if the state satisfies `from`, and clears the flag.
     fn advance(&self, from: impl Fn(u32) -> bool, to: u32) -> Option<u32> {
         let step = |word: u32| from(word & STATE).then_some(to);
-        self.0.fetch_update(AcqRel, Acquire, step).ok()
+        self.0.try_update(AcqRel, Acquire, step).ok()
     }
 }

@@ -47,7 +47,7 @@ impl Waiters {
 }
 
 /// Transactions that no longer wait, in block order.
-pub(crate) type Freed = SmallVec<[TxIndex; 4]>;
+pub(crate) type Freed = SmallVec<TxIndex, 4>;
 
 /// Puts `waiter` on the list of `on`. Returns `false` if `on` is settled, so that there is nothing to
 /// wait for.

@@ -23,7 +23,7 @@ pub(in crate::vm) struct Frame {
     /// The number of tags.
     tagged: usize,
     /// The derived words in memory, with their offsets. They do not overlap.
-    memory: SmallVec<[(usize, Word); 1]>,
+    memory: SmallVec<(usize, Word), 1>,
 }
 
 impl Default for Frame {

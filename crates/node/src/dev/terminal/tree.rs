@@ -37,7 +37,7 @@ impl<'a> Names<'a> {
     }
 
     fn contract(&self, address: Address) -> String {
-        let code = Some(address).filter(|_| self.abis.contracts() > 0).and_then(&self.code);
+        let code = (self.abis.contracts() > 0).then_some(address).and_then(&self.code);
         let name = code.and_then(|code| self.abis.contract(&code));
         name.map_or_else(|| address.to_string(), str::to_owned)
     }

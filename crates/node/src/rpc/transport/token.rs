@@ -13,7 +13,7 @@ use std::{
 
 use alloy_primitives::{B256, hex};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use hmac::{Hmac, Mac as _};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::header::AUTHORIZATION;
 use jsonrpsee::server::HttpRequest;
 use serde::Deserialize;

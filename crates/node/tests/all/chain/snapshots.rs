@@ -1,6 +1,6 @@
 //! Returns to snapshots, whether the database has the removed blocks or not.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use warpline_node::{ChainOptions, Imported};
 
 use super::{

@@ -4,7 +4,7 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IteratorRandom as _};
 use warpline_trie::{Nibbles, TrieKey};
 
 use super::*;
@@ -96,7 +96,7 @@ impl Model {
             let path = Nibbles::from_iter((0..depth).map(|_| self.dice.random_range(0..2) * 15));
             self.set((Table::Nodes, node_key(trie, &path)), true);
         }
-        let mut old = self.expected.keys().cloned().choose_multiple(&mut self.dice, 12);
+        let mut old = self.expected.keys().cloned().sample(&mut self.dice, 12);
         // Removing adjacent keys empties whole pages.
         if self.dice.random_ratio(1, 6) {
             old.extend(self.expected.range(old[0].clone()..).take(90).map(|(key, _)| key.clone()));
@@ -208,7 +208,7 @@ fn one_read_gives_a_key_and_its_subtree_at_any_age() {
         model.step();
     }
     assert!(model.tree.runs().of(Family::Pages).len() > 4);
-    for (table, key) in model.expected.keys().cloned().choose_multiple(&mut model.dice, 40) {
+    for (table, key) in model.expected.keys().cloned().sample(&mut model.dice, 40) {
         model.restart();
         let snapshot = model.tree.snapshot();
         let (account, hash) = key.split_at(key.len() - 32);

@@ -88,7 +88,7 @@ fn entries(
     read: &ReadTransaction,
 ) -> Result<impl Iterator<Item = Result<Entry, StoreError>>, StoreError> {
     let mut seal = Seal::empty();
-    Ok(read.open_table(ENTRIES)?.range::<u64>(..)?.map(move |entry| {
+    Ok(read.open_table(ENTRIES)?.range_owned(..)?.map(move |entry| {
         let (number, entry) = entry?;
         let (hash, line) = entry.value();
         let before = std::mem::replace(&mut seal, stored(number.value(), hash));

@@ -179,7 +179,7 @@ impl KeyRange {
             }
             Self::From(kind, number) => (kind.start(&number.to_be_bytes()), vec![*kind as u8 + 1]),
         };
-        let keys = read.open_table(KEYS)?.range(&first[..]..=&last[..])?;
+        let keys = read.open_table(KEYS)?.range_owned(&first[..]..=&last[..])?;
         Ok(keys.map(|entry| Ok(timeline_key(entry?.0.value()))))
     }
 }
@@ -240,7 +240,7 @@ impl Candidates {
             return Ok(());
         }
         let timeline = (*period.start(), 0)..=(*period.end(), u128::MAX);
-        let timeline = read.open_table(TIMELINE)?.range(timeline)?;
+        let timeline = read.open_table(TIMELINE)?.range_owned(timeline)?;
         let mut timeline = timeline.rev().map(|entry| Ok::<_, StoreError>(entry?.0.value()));
         let spans = match self.0.as_deref() {
             None => return walk(timeline, visit),

@@ -64,7 +64,7 @@ impl Journal {
         let rows = self
             .read
             .open_table(UNVALUED)?
-            .range::<Key>((Bound::Excluded(start), Bound::Unbounded))?;
+            .range_owned((Bound::Excluded(start), Bound::Unbounded))?;
         Ok(rows.map(|row| self.entries.get(row?.0.value())))
     }
 
@@ -138,7 +138,7 @@ impl Journal {
         max_age_s: u64,
     ) -> Result<Option<Decimal>, StoreError> {
         let keys = (code(currency), (key.0.saturating_sub(max_age_s), 0))..(code(currency), key);
-        let last = self.read.open_table(RATES)?.range(keys)?.next_back().transpose()?;
+        let last = self.read.open_table(RATES)?.range_owned(keys)?.next_back().transpose()?;
         Ok(last.map(|row| Decimal::deserialize(row.1.value())))
     }
 }

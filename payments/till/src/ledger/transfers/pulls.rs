@@ -146,7 +146,7 @@ pub(crate) fn expire(
     now: u64,
 ) -> Result<Vec<TransferId>, StoreError> {
     let mut ends = transaction.open_table(EXPIRIES)?;
-    let due = ends.extract_from_if(..=(now, u128::MAX), |_, ()| true)?;
+    let due = ends.extract_if(..=(now, u128::MAX), |_, ()| true)?;
     let due = due.map(|entry| Ok(TransferId(entry?.0.value().1)));
     let due = due.collect::<Result<Vec<_>, redb::StorageError>>()?;
     due.iter().try_for_each(|&id| close(transaction, id, now).map(drop))?;

@@ -196,7 +196,7 @@ pub(super) fn heads(
     first: Turn,
 ) -> Result<impl Iterator<Item = Result<Head, StoreError>> + use<>, StoreError> {
     let schedule = read.open_table(SCHEDULE)?;
-    let rows = schedule.range((webhook, first.0, 0)..=(webhook, u64::MAX, u128::MAX))?;
+    let rows = schedule.range_owned((webhook, first.0, 0)..=(webhook, u64::MAX, u128::MAX))?;
     Ok(rows.map(|row| {
         let (key, subject) = row?;
         let (_, turn, key) = key.value();
@@ -212,7 +212,7 @@ pub(super) fn undelivered(
 ) -> Result<impl DoubleEndedIterator<Item = Result<(u128, u128), StoreError>> + use<>, StoreError> {
     let table = read.open_table(UNDELIVERED)?;
     let rows =
-        table.range((webhook, are_settlements, 0)..=(webhook, are_settlements, u128::MAX))?;
+        table.range_owned((webhook, are_settlements, 0)..=(webhook, are_settlements, u128::MAX))?;
     Ok(rows.map(|row| {
         let (key, subject) = row?;
         Ok((key.value().2, subject.value()))

@@ -346,7 +346,7 @@ impl Watcher<'_> {
 
     fn known_hash(&self, height: u32) -> Result<Option<BlockHash>, StoreError> {
         let read = self.ledger.store.read()?;
-        let hash = read.open_table(BLOCKS)?.get(height)?;
+        let hash = read.open_table(BLOCKS)?.get_owned(height)?;
         Ok(hash.map(|hash| BlockHash::from_byte_array(hash.value())))
     }
 

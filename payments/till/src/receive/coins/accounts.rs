@@ -1,7 +1,7 @@
 //! The table of all accounts of invoices. No row is ever removed, because a payer can use an address at any time.
 
 use alloy_primitives::{B256, U256};
-use redb::{TableDefinition, WriteTransaction};
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{Block, SignedTransaction};
 
@@ -119,7 +119,7 @@ impl<'a> Pages<'a> {
     }
 
     fn read(&mut self, first: Key) -> Result<Vec<(Key, Watched)>, StoreError> {
-        let mut entries = self.store.read()?.open_table(WATCHED)?.range(first..self.end)?;
+        let mut entries = self.store.read()?.open_table(WATCHED)?.range_owned(first..self.end)?;
         let mut rows = Vec::new();
         for entry in entries.by_ref().take(self.size) {
             let (key, row) = entry?;

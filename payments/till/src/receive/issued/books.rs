@@ -35,7 +35,7 @@ pub(crate) fn book(
         amount: transfer.amount.abs(),
         currency: money.currency,
         account: money.account(),
-        other: Some(transfer.other).filter(|_| !transfer.is_opening_balance()),
+        other: (!transfer.is_opening_balance()).then_some(transfer.other),
     };
     let document =
         invoice.map_or_else(|| hex::encode(&transfer.transaction[..16]), |it| it.to_string());

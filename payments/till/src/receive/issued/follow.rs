@@ -15,7 +15,7 @@
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
 use alloy_primitives::B256;
-use redb::{AccessGuard, WriteTransaction};
+use redb::{AccessGuard, ReadableTable as _, WriteTransaction};
 use rust_decimal::Decimal;
 use tokio::time::sleep;
 use warpline_coin::{ChainNode, confidential::ViewKey, issued::TokenTransfer};
@@ -24,7 +24,7 @@ use warpline_money::{IssuedAmount, Msat, Payment, PaymentSource, PaymentState};
 use super::{
     ACCOUNTS, ACCOUNTS_NAME, Account, Issued, IssuedMoney, Key, LastPolls, MOVEMENTS,
     MOVEMENTS_NAME, Movement, MovementKey, books, by_tag, get,
-    queries::{ChainUpdate, FollowError, MAX_BLOCKS, block_at, fetch_update, start},
+    queries::{ChainUpdate, FollowError, MAX_BLOCKS, block_at, start, try_update},
     refunds,
 };
 use crate::{
@@ -137,7 +137,7 @@ impl Follower<'_> {
                 continue;
             };
             let known = account.clone();
-            match blocking(move || fetch_update(&node, money, key.as_deref(), &known)).await? {
+            match blocking(move || try_update(&node, money, key.as_deref(), &known)).await? {
                 ChainUpdate::UpToDate(block) => {
                     self.account = Some(account);
                     self.lag.require_sync()?;
@@ -283,10 +283,9 @@ fn revert(
 ) -> Result<Vec<InvoiceId>, StoreError> {
     let mut table = transaction.open_table(MOVEMENTS)?;
     let mut removed = Vec::new();
-    for entry in table.extract_from_if(
-        (key, common.0.saturating_add(1), 0)..=(key, u64::MAX, u64::MAX),
-        |_, _| true,
-    )? {
+    for entry in table
+        .extract_if((key, common.0.saturating_add(1), 0)..=(key, u64::MAX, u64::MAX), |_, _| true)?
+    {
         let (place, movement) = entry?;
         let (_, block, event) = place.value();
         let source = Source::Token((key.0.into(), key.1.into()), block, event);

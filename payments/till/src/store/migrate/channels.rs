@@ -46,6 +46,6 @@ struct OnChain {
 pub(super) fn compact(transaction: &WriteTransaction) -> Result<(), StoreError> {
     // An entry in postcard starts with 20, the length of an address, so it is no JSON.
     rows::replace(transaction, CHANNELS, |entry| {
-        postcard::to_stdvec(&serde_json::from_slice::<Channel>(entry).ok()?).ok()
+        postcard::to_vec(&serde_json::from_slice::<Channel>(entry).ok()?).ok()
     })
 }

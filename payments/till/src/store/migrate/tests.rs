@@ -1,6 +1,6 @@
 use std::{env, fs, path::PathBuf, process::Command};
 
-use redb::{Builder, ReadableTable as _};
+use redb::Builder;
 use tempfile::TempDir;
 
 use super::*;

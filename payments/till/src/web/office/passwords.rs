@@ -114,8 +114,8 @@ impl Passwords {
 }
 
 fn hash(password: &str) -> password_hash::Result<String> {
-    let salt = password_hash::SaltString::encode_b64(&rand::random::<[u8; 16]>())?;
-    Ok(Argon2::default().hash_password(password.as_bytes(), &salt)?.to_string())
+    let salt: [u8; 16] = rand::random();
+    Ok(Argon2::default().hash_password_with_salt(password.as_bytes(), &salt)?.to_string())
 }
 
 /// A new token for a browser in which `user` has logged in. Its HMAC key is the password hash, so a

@@ -3,7 +3,7 @@
 use std::{mem, sync::atomic::Ordering};
 
 use bitcoin::{Amount, Txid, hashes::Hash as _};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use serde_json::{Map, Value, json};
 use warpline_money::{Decision, Msat, PaymentSource, TransferState};
 use warpline_till::{Confirmation, InvoiceId, LightningPayment, TransferId, store::Store};

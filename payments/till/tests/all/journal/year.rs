@@ -7,7 +7,7 @@ use bitcoin::{
     hashes::{Hash as _, sha256},
 };
 use jiff::{ToSpan as _, civil::date};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rust_decimal::Decimal;
 use serde_json::json;
 use warpline_money::{Msat, TransferState};

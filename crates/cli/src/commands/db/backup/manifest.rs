@@ -10,7 +10,7 @@ use std::{
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use anyhow::{Context as _, ensure};
-use bitcoin_hashes::{Hash as _, HashEngine as _, sha256};
+use bitcoin_hashes::{HashEngine as _, sha256};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warpline_limits::FileLimit;

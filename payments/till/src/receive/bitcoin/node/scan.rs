@@ -10,7 +10,7 @@ use std::{
 };
 
 use bitcoin::{OutPoint, ScriptBuf, TxOut};
-use redb::{ReadTransaction, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable as _, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_http::Lookup;
 use warpline_money::PaymentState;
@@ -187,7 +187,7 @@ fn invoices_after(
     max: usize,
 ) -> Result<Invoices, StoreError> {
     let scripts = read.open_table(record::SCRIPTS)?;
-    let later = scripts.range::<&[u8]>((Bound::Excluded(cursor.as_bytes()), Bound::Unbounded))?;
+    let later = scripts.range((Bound::Excluded(cursor.as_bytes()), Bound::Unbounded))?;
     let entries = later.take(max).map(|entry| {
         let (script, id) = entry?;
         Ok((ScriptBuf::from_bytes(script.value().to_vec()), InvoiceId(id.value())))

@@ -5,7 +5,7 @@
 use bitcoin::bip32::ChildNumber;
 use miniscript::{
     DescriptorPublicKey, ForEachKey as _,
-    descriptor::{Wildcard, checksum::desc_checksum},
+    descriptor::{Wildcard, checksum::verify_checksum},
 };
 
 use super::{
@@ -73,11 +73,12 @@ fn parse(text: &str, has_accounts: bool) -> Result<Descriptor, PayoutError> {
     if text.len() > MAX_BYTES {
         return Err(format_error(format!("the descriptor is longer than {MAX_BYTES} bytes")));
     }
-    let (text, checksum) = text.split_once('#').map_or((text, None), |(it, sum)| (it, Some(sum)));
+    let has_wrong_checksum = text.contains('#') && verify_checksum(text).is_err();
+    let text = text.rsplit_once('#').map_or(text, |(descriptor, _)| descriptor);
     if !text.ends_with(')') || text.matches('(').count() != text.matches(')').count() {
         return Err(unbalanced());
     }
-    if checksum.is_some_and(|sum| desc_checksum(text).ok().as_deref() != Some(sum)) {
+    if has_wrong_checksum {
         return Err(format_error(
             "the checksum after # does not fit the descriptor. Copy it again",
         ));

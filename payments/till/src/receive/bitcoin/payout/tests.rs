@@ -1,7 +1,7 @@
 //! Keys and exports give the addresses of their wallets.
 
 use bitcoin::bip32::Xpriv;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::*;
 

@@ -59,7 +59,7 @@ impl Round {
     ) -> Result<(Option<InvoiceId>, Self), StoreError> {
         let scripts = ledger.store.read()?.open_table(record::SCRIPTS)?;
         let after = (Bound::Excluded(self.cursor.as_bytes()), Bound::Unbounded);
-        let mut later = scripts.range::<&[u8]>(after)?;
+        let mut later = scripts.range(after)?;
         let mut next = self.clone();
         for _ in 0..MAX_SKIPPED {
             let Some((script, id)) = later.next().transpose()? else {

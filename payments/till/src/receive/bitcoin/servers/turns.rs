@@ -3,6 +3,7 @@
 
 use std::collections::HashSet;
 
+use redb::ReadableTable as _;
 use warpline_money::{PaymentState, Status};
 
 use super::{REORG_DEPTH, Watcher, address::MAX_RETRY_S};

@@ -7,7 +7,7 @@
 //! The [reports](super::super::usage) come from the paywall's upstream service. Only a charge is
 //! durable, so after a crash the buyer owes no more than was reported.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use tokio::{
     sync::watch,
@@ -95,11 +95,7 @@ impl Sale {
 
 impl Running<'_> {
     /// Charges the reports while the stream runs.
-    async fn follow(
-        &mut self,
-        mut reports: watch::Receiver<Option<u128>>,
-        most: u128,
-    ) -> Infallible {
+    async fn follow(&mut self, mut reports: watch::Receiver<Option<u128>>, most: u128) -> ! {
         let is_late = timeout(UNREPORTED_TIMEOUT, reports.wait_for(Option::is_some)).await.is_err();
         let mut unreported = is_late.then_some((most, BodyState::Partial));
         loop {
@@ -111,7 +107,7 @@ impl Running<'_> {
             }
             sleep(CHARGE_INTERVAL).await;
             if reports.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
         }
     }
