@@ -29,11 +29,17 @@ impl fmt::Display for Entry {
     }
 }
 
+#[cfg(not(test))]
+type Runtime = openraft_rt_tokio::TokioRuntime;
+#[cfg(test)]
+type Runtime = crate::simulation::Repeatable;
+
 declare_raft_types!(
     pub(crate) Types:
         D = Entry,
         R = Option<Outcome>,
         Node = Member,
+        AsyncRuntime = Runtime,
 );
 
 pub(crate) type LogEntry = alias::EntryOf<Types>;

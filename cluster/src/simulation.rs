@@ -9,6 +9,7 @@ mod disk;
 mod machine;
 mod network;
 mod operator;
+mod runtime;
 
 use std::{
     env,
@@ -25,6 +26,7 @@ pub(crate) use disk::Disk;
 use machine::Machine;
 use network::{Connector, Network, Time};
 use operator::Operator;
+pub(crate) use runtime::Repeatable;
 
 /// The environment variables for one cluster.
 const SEED: &str = "WARPLINE_CLUSTER_SEED";
