@@ -85,8 +85,8 @@ fn program() -> io::Result<Option<PathBuf>> {
         return Ok(Some(path.into()));
     }
     let test = std::env::current_exe()?;
-    let sibling = test.ancestors().nth(2).map(|folder| folder.join("warpline"));
-    Ok(sibling.filter(|path| path.exists()))
+    // Cargo puts programs into the profile's folder, and tests somewhere below it.
+    Ok(test.ancestors().map(|folder| folder.join("warpline")).find(|path| path.is_file()))
 }
 
 impl Drop for DevNode {

@@ -1,6 +1,7 @@
 //! A shop with everything around it.
 
 use std::{
+    ops::Bound::Unbounded,
     path::Path,
     sync::{
         Arc,
@@ -16,6 +17,7 @@ use axum::{
 };
 use bitcoin::{Amount, Network, Txid};
 use parking_lot::Mutex;
+use redb::{StorageBackend as _, backends::FileBackend};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -310,7 +312,10 @@ impl World {
         self.shop = open(&directory.join("lost"), config, &self.clock, &self.rates, None).await;
         let path = directory.join(warpline_till::store::FILE);
         self.until("the closed database", || {
-            std::fs::File::open(&path).unwrap().try_lock().is_ok()
+            let file = FileBackend::new(std::fs::File::open(&path).unwrap());
+            let is_free = file.try_lock_shared_range(Unbounded, Unbounded).unwrap();
+            file.close().unwrap();
+            is_free
         })
         .await;
         path

@@ -126,17 +126,21 @@ fn key_expression(
         choices.and_then(|it| it.split_once(';')).map_or(step, |(first, _)| first)
     };
     let path = path.split('/').map(first).collect::<Vec<_>>().join("/");
+    if path.matches('/').count() > u8::MAX.into() {
+        return Err(format_error(
+            "the shop cannot follow the path after the key, because it has over 255 steps",
+        ));
+    }
     Ok(format!("{}{}{}", origin.to_lowercase(), keys::standard(key)?, path.to_lowercase()))
 }
 
-/// Whether the public key suffices for its addresses. `miniscript` panics otherwise.
+/// Whether the public key suffices for its addresses.
 fn can_derive(key: &DescriptorPublicKey) -> bool {
     match key {
         DescriptorPublicKey::Single(_) => true,
         DescriptorPublicKey::XPub(key) => {
             key.wildcard != Wildcard::Hardened
                 && key.derivation_path.into_iter().all(ChildNumber::is_normal)
-                && usize::from(key.xkey.depth) + key.derivation_path.len() < u8::MAX.into()
         }
         DescriptorPublicKey::MultiXPub(_) => false,
     }
