@@ -5,14 +5,16 @@ import { setTimeout } from "node:timers/promises";
 import { x402Facilitator } from "@x402/core/facilitator";
 import { toClientEvmSigner, toFacilitatorEvmSigner } from "@x402/evm";
 import { BatchSettlementEvmScheme } from "@x402/evm/batch-settlement/client";
-import { BatchSettlementEvmScheme as BatchFacilitator } from "@x402/evm/batch-settlement/facilitator";
 import { ExactEvmScheme } from "@x402/evm/exact/client";
 import { ExactEvmScheme as ExactFacilitator } from "@x402/evm/exact/facilitator";
 import { wrapFetchWithPayment, x402Client } from "@x402/fetch";
-import { Mppx, evm } from "mppx/client";
+import { Mppx, Transport, evm } from "mppx/client";
+import { protocol } from "mppx/x402";
 import { createWalletClient, erc20Abi, http, publicActions } from "viem";
 import { privateKeyToAccount } from "viem/accounts";
 import { foundry } from "viem/chains";
+// Later facilitators need events that the channels of running chains lack (docs/shop/vouchers.md).
+import { BatchSettlementEvmScheme as BatchFacilitator } from "x402-evm-2.29/batch-settlement/facilitator";
 
 const [gate, node, token, ...keys] = process.argv.slice(2);
 const [account, rich] = keys.map((it) => privateKeyToAccount(it));
@@ -40,7 +42,8 @@ async function buy(pay, path, options) {
 }
 
 const exact = clientOf(new ExactEvmScheme(signer));
-const mppx = Mppx.create({ methods: [evm.charge({ account, currencies: [token], networks: [foundry.id] })], polyfill: false });
+const transport = Transport.http({ protocols: [protocol()] });
+const mppx = Mppx.create({ transport, methods: [evm.charge({ account, currencies: [token], networks: [foundry.id] })], polyfill: false });
 for (const pay of [wrapFetchWithPayment(fetch, exact), mppx.fetch]) {
   await costs(PRICE, () => buy(pay, "/forecast"));
   await costs(PRICE, () => buy(pay, "/order", { method: "POST", body: "tea" }));
@@ -71,7 +74,8 @@ for (const [client, units] of [[exact, PRICE], [vouchers, 100n * PRICE]]) {
   const payment = await client.createPaymentPayload(offers);
   await costs(units, async () => {
     assert.equal((await facilitator.verify(payment, payment.accepted)).invalidReason, undefined);
-    assert.equal((await facilitator.settle(payment, payment.accepted)).errorReason, undefined);
+    const settled = await facilitator.settle(payment, payment.accepted);
+    assert.equal(settled.errorReason, undefined, settled.errorMessage);
   });
 }
 
