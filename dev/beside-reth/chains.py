@@ -89,7 +89,7 @@ def grow(alloc: dict[str, Any], keys: int, source: random.Random) -> list[str]:
     # Slots without code would prevent a creation (EIP-7610), and reth lacks that rule.
     storages = [it["storage"] for it in alloc.values() if it.get("code", "0x") != "0x"]
     for storage in source.choices(storages, list(map(len, storages)), k=keys // 2):
-        storage[f"0x{source.getrandbits(256):064x}"] = f"0x{source.getrandbits(80):064x}"
+        storage[f"0x{source.getrandbits(256):064x}"] = f"0x{source.getrandbits(80):020x}"
     added = [f"0x{source.getrandbits(160):040x}" for _ in range(keys // 2)]
     alloc.update((address, {"balance": hex(source.getrandbits(60))}) for address in added)
     return added
@@ -220,7 +220,7 @@ class Chains:
         with tempfile.TemporaryDirectory(dir=self.work) as temporary:
             new, blocks = Chain(Path(temporary) / "chain"), []
             new.folder.mkdir()
-            new.genesis.write_text(json.dumps(genesis))
+            new.genesis.write_text(json.dumps(genesis, separators=(",", ":")))
             timed(self.program.init(Path(temporary, "data"), new.genesis))
             with (started(self.program, new.genesis, Path(temporary), "--http.api", "all") as node,
                   (new.folder / "requests").open("wb") as requests, (new.folder / "chain.rlp").open("wb") as exported):
