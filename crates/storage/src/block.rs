@@ -113,6 +113,14 @@ impl BlockReader {
         self.map_receipts(codec::decode_logs)
     }
 
+    /// The cumulative gas of each receipt, which needs neither its logs nor its bloom.
+    ///
+    /// # Errors
+    /// Fails if the stored block is damaged.
+    pub fn cumulative_gas(&self) -> Result<Vec<u64>, StorageError> {
+        self.map_receipts(codec::cumulative_gas)
+    }
+
     fn map_receipts<T>(
         &self,
         decode: fn(&[u8]) -> Result<T, DecodeError>,

@@ -81,6 +81,16 @@ impl<'v> BlockParts<'v> {
         })
     }
 
+    /// Returns the cumulative gas of each receipt.
+    pub(crate) fn cumulative_gas(&self) -> Result<Vec<u64>, StorageError> {
+        match &self.0 {
+            Source::Recent(block) => {
+                Ok(block.contents.receipts.iter().map(|it| it.cumulative_gas_used()).collect())
+            }
+            Source::Stored(block) => block.cumulative_gas(),
+        }
+    }
+
     /// Returns the index of the transaction of `sender` with this nonce, if the block has it.
     pub(crate) fn index_of_nonce(
         &self,

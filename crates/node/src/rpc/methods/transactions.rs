@@ -325,7 +325,11 @@ pub(super) fn receipts_of(
 }
 
 /// Fails unless block `number` has one receipt per transaction.
-fn check_receipts(number: u64, transactions: usize, receipts: usize) -> Result<(), RpcError> {
+pub(super) fn check_receipts(
+    number: u64,
+    transactions: usize,
+    receipts: usize,
+) -> Result<(), RpcError> {
     if receipts == transactions {
         return Ok(());
     }

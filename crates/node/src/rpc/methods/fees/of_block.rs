@@ -10,7 +10,7 @@ use warpline_storage::StoredHeader;
 
 use crate::{
     ChainView,
-    rpc::methods::{Call, RpcError, blocks, derived::Derived, transactions::receipts_of},
+    rpc::methods::{Call, RpcError, blocks, derived::Derived, transactions::check_receipts},
 };
 
 /// A block gives this many of its lowest tips to the suggestion of a tip.
@@ -108,7 +108,9 @@ impl Tips {
 
     fn read(view: &ChainView, number: u64) -> Result<Self, RpcError> {
         let block = blocks::block(view, number)?;
-        let receipts = receipts_of(view, &block)?;
+        let parts = view.parts(number)?.ok_or_else(|| blocks::missing(number))?;
+        let cumulative_gas = parts.cumulative_gas()?;
+        check_receipts(number, block.transactions.len(), cumulative_gas.len())?;
         let base_fee = block.header.base_fee_per_gas.unwrap_or_default();
         let tips = block.transactions.iter().map(|tx| tx.effective_tip_per_gas(base_fee));
 
@@ -123,9 +125,9 @@ impl Tips {
 
         // The gas is that of the receipts. Since Amsterdam, the header's `gas_used` can differ from their total.
         let mut gas_before = 0;
-        let with_gas = tips.clone().zip(receipts.iter()).map(|(tip, receipt)| {
-            let gas_used = receipt.cumulative_gas_used().saturating_sub(gas_before);
-            gas_before = receipt.cumulative_gas_used();
+        let with_gas = tips.clone().zip(cumulative_gas).map(|(tip, gas_after)| {
+            let gas_used = gas_after.saturating_sub(gas_before);
+            gas_before = gas_after;
             TxGasAndReward { gas_used, reward: tip.unwrap_or_default() }
         });
         let by_gas = TipsByGas::new(with_gas.collect());
