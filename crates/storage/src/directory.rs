@@ -112,6 +112,10 @@ pub(crate) fn version(directory: &Path, check_integrity: bool) -> Result<u32, St
             tracing::warn!(%error, "this file has only the version: check the disk, and copy the file from a new data directory");
             Ok(SCHEMA_VERSION)
         }
+        // The advice for a new folder would hide that this one has a chain.
+        Err(absent @ StorageError::Absent { .. }) => {
+            require_no_tables(directory, "is missing").and(Err(absent))
+        }
         inspected => Ok(inspected?.1),
     }
 }

@@ -17,6 +17,15 @@ fn opening_needs_an_existing_database() {
 }
 
 #[test]
+fn a_chain_without_its_version_file_is_not_called_absent() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(Database::create(folder.path(), &genesis().0, OPTIONS).unwrap());
+    fs::remove_file(folder.path().join(Database::FILE_NAME)).unwrap();
+    let error = Database::open(folder.path(), OPTIONS).unwrap_err();
+    assert!(matches!(error, StorageError::StrayTables { problem: "is missing", .. }), "{error}");
+}
+
+#[test]
 fn creating_never_overwrites_a_database() {
     let folder = tempfile::tempdir().unwrap();
     let database = Database::create(folder.path(), &genesis().0, OPTIONS).unwrap();
