@@ -24,7 +24,7 @@ use warpline_money::{IssuedAmount, Msat, Payment, PaymentSource, PaymentState};
 use super::{
     ACCOUNTS, ACCOUNTS_NAME, Account, Issued, IssuedMoney, Key, LastPolls, MOVEMENTS,
     MOVEMENTS_NAME, Movement, MovementKey, books, by_tag, get,
-    queries::{ChainUpdate, FollowError, MAX_BLOCKS, block_at, start, try_update},
+    queries::{ChainUpdate, FollowError, MAX_BLOCKS, block_at, fetch_update, start},
     refunds,
 };
 use crate::{
@@ -137,7 +137,7 @@ impl Follower<'_> {
                 continue;
             };
             let known = account.clone();
-            match blocking(move || try_update(&node, money, key.as_deref(), &known)).await? {
+            match blocking(move || fetch_update(&node, money, key.as_deref(), &known)).await? {
                 ChainUpdate::UpToDate(block) => {
                     self.account = Some(account);
                     self.lag.require_sync()?;

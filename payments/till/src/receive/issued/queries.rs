@@ -125,7 +125,7 @@ pub(super) fn start(
 }
 
 /// Asks for the transfers after the last block of an account.
-pub(super) fn try_update(
+pub(super) fn fetch_update(
     node: &ChainNode,
     money: IssuedMoney,
     key: Option<&ViewKey>,
