@@ -8,8 +8,8 @@ use std::{
 
 use cpu_time::ThreadTime;
 
-/// A read is slow if its thread waits this long. A shorter wait is not worth a switch to another thread. The fastest
-/// disks take about twice as long, and would leave the cores idle for half of a block.
+/// A read is slow if its thread waits this long. A shorter wait is not worth a switch to another thread. A disk that
+/// answers in 20 µs must count, because its waits leave the cores idle for half of a block.
 const SLOW_WAIT: Duration = Duration::from_micros(12);
 /// The processor time of a thread costs a system call. So only this number of reads after a long one ask for it.
 const CHECKED_READS: u8 = 16;
