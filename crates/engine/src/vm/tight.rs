@@ -198,8 +198,8 @@ const ADDRESS_MASK_LEN: u8 = 8;
 struct Machine<'a> {
     /// revm pads the code, so that it ends with a `STOP` outside the data of any `PUSH`.
     code: &'a [u8],
-    /// Always the position of an instruction in `code`. It is narrower than `gas` on purpose. The compiler would
-    /// otherwise update both in one vector register, and extract them again for each instruction.
+    /// Always the position of an instruction in `code`. It is narrower than `gas` for the same reason as the height
+    /// of the [`Stack`].
     pc: u32,
     gas: u64,
     stack: Stack<'a>,

@@ -13,16 +13,20 @@ use alloy_primitives::U256;
 use revm::interpreter::{self, STACK_LIMIT};
 
 /// The limbs of a word. [`U256`] is a transparent wrapper around them.
-const LIMBS: usize = 4;
+const LIMBS: usize = WORD_HEIGHT as usize;
+const WORD_HEIGHT: u16 = 4;
 const FULL: usize = STACK_LIMIT * LIMBS;
+const _: () = assert!(FULL <= u16::MAX as usize);
 const _: () = assert!(size_of::<U256>() == size_of::<[u64; LIMBS]>());
 
 /// An open stack. Each method that returns `None` has changed nothing. The top word has the depth 0.
 pub(super) struct Stack<'a> {
     words: &'a mut Vec<U256>,
     limbs: *mut u64,
-    /// In limbs, because processors scale an index by at most 8.
-    height: usize,
+    /// In limbs, because processors scale an index by at most 8. The type differs from those of the gas and the program
+    /// counter. The compiler would otherwise update two of them in one vector register, and extract both for each
+    /// instruction.
+    height: u16,
 }
 
 impl<'a> Stack<'a> {
@@ -33,36 +37,42 @@ impl<'a> Stack<'a> {
         if words.capacity() < STACK_LIMIT || words.len() > STACK_LIMIT {
             return None;
         }
-        Some(Self { limbs: words.as_mut_ptr().cast(), height: words.len() * LIMBS, words })
+        let height = u16::try_from(words.len() * LIMBS).ok()?;
+        Some(Self { limbs: words.as_mut_ptr().cast(), height, words })
+    }
+
+    #[inline(always)]
+    const fn height(&self) -> usize {
+        self.height as usize
     }
 
     /// Gives revm the new height.
     #[inline(always)]
     pub(super) fn close(self) {
         // SAFETY: by the invariant, these words are allocated and initialised.
-        unsafe { self.words.set_len(self.height / LIMBS) }
+        unsafe { self.words.set_len(self.height() / LIMBS) }
     }
 
     /// The number of words.
     #[inline(always)]
     pub(super) const fn len(&self) -> usize {
-        self.height / LIMBS
+        self.height() / LIMBS
     }
 
     #[inline(always)]
     pub(super) const fn is_full(&self) -> bool {
-        self.height == FULL
+        self.height() == FULL
     }
 
     #[inline(always)]
     pub(super) const fn has_room(&self, words: usize) -> bool {
-        self.height + words * LIMBS <= FULL
+        self.height() + words * LIMBS <= FULL
     }
 
     /// The first limb of the word at `depth`.
     #[inline(always)]
     fn index(&self, depth: u8) -> Option<usize> {
-        self.height.checked_sub((usize::from(depth) + 1) * LIMBS)
+        self.height().checked_sub((usize::from(depth) + 1) * LIMBS)
     }
 
     #[inline(always)]
@@ -86,7 +96,7 @@ impl<'a> Stack<'a> {
     /// Removes the words down to `depth`.
     #[inline(always)]
     pub(super) fn pop(&mut self, depth: u8) -> Option<()> {
-        self.height = self.index(depth)?;
+        self.height = self.height.checked_sub((u16::from(depth) + 1) * WORD_HEIGHT)?;
         Some(())
     }
 
@@ -97,9 +107,9 @@ impl<'a> Stack<'a> {
         }
         for (at, limb) in word.into_limbs().into_iter().enumerate() {
             // SAFETY: the stack is not full, so it has room for this word. The writes initialise it.
-            unsafe { self.limbs.add(self.height + at).write_volatile(limb) };
+            unsafe { self.limbs.add(self.height() + at).write_volatile(limb) };
         }
-        self.height += LIMBS;
+        self.height += WORD_HEIGHT;
         Some(())
     }
 
@@ -111,7 +121,7 @@ impl<'a> Stack<'a> {
             // SAFETY: the stack has the word at `depth`, and so it has a top word. Both are initialised.
             unsafe {
                 let (one, other) =
-                    (self.limbs.add(self.height - LIMBS + at), self.limbs.add(other + at));
+                    (self.limbs.add(self.height() - LIMBS + at), self.limbs.add(other + at));
                 let limb = one.read_volatile();
                 one.write_volatile(other.read_volatile());
                 other.write_volatile(limb);
