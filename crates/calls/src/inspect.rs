@@ -5,6 +5,9 @@
 //! has the states between the transactions ([`Engine::with_states`]). On these, all transactions
 //! are executed again at once, each with an inspector of its own.
 //!
+//! That executes each transaction twice. On up to two threads, a fast tracer ends as soon in one pass, and takes half the
+//! processor time.
+//!
 //! A single transaction is inspected after a sequential execution of the transactions before it.
 
 mod before;
@@ -30,7 +33,7 @@ use std::{
 use alloy_evm::{Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
 use parking_lot::Mutex;
 use revm::{
-    Inspector,
+    DatabaseCommit as _, Inspector,
     context::{BlockEnv, TxEnv, result::ResultAndState},
     inspector::NoOpInspector,
 };
@@ -141,6 +144,14 @@ where
 {
     let env = &engine.vm().env(block);
     let rules = &engine.vm().rules(env);
+    // A caller's own inspector sees each instruction. It may also change a result, which later transactions must not see.
+    if inspection != Inspection::Instructions && engine.threads() <= 2 {
+        let source = engine.with_own_code(block, source);
+        let source: &DynSource<'_> = &erased(&source);
+        let db = CallDb::new(engine, &source, rules, options.early_end());
+        let in_order = || inspect_in_order(engine.vm(), block, db, inspection, make, done);
+        return ExecutionError::contain(in_order).map_err(ExecutionError::typed);
+    }
     engine.with_states(block, source, options.early_end(), |output, states| {
         let count = block.transactions.len();
         let results: Vec<_> = (0..count).map(|_| Mutex::new(None)).collect();
@@ -166,7 +177,7 @@ where
                     None => block_evm(engine.vm(), db, env),
                 };
                 let inspector = make(index, earlier_logs.get(index).copied().unwrap_or(0));
-                let (result, evm) =
+                let (result, _, evm) =
                     inspect(engine.vm(), evm, env, (block, index), inspector, inspection, &done)?;
                 *results[index].lock() = Some(result);
                 kept = Some(evm);
@@ -187,6 +198,34 @@ where
         });
         results.collect()
     })
+}
+
+/// As [`inspect_all`], in one pass on `db`, which has the state before the block.
+fn inspect_in_order<'d, V: ChargedVm, I, T>(
+    vm: &V,
+    block: &RecoveredBlock<V::Transaction>,
+    db: CallDb<'d>,
+    inspection: Inspection,
+    make: impl Fn(usize, usize) -> I,
+    done: impl Fn(Inspected<'_, '_, I>) -> T,
+) -> Result<Vec<T>, ExecutionError<SourceError>>
+where
+    I: Inspector<EthEvmContext<CallDb<'d>>>,
+{
+    let env = &vm.env(block);
+    let (db, mut earlier_logs) = execute_prefix(vm, block, 0, db)?;
+    let mut evm = block_evm(vm, db, env);
+    let mut results = Vec::new();
+    for index in 0..block.transactions.len() {
+        let inspector = make(index, earlier_logs);
+        let (result, executed, next) =
+            inspect(vm, evm, env, (block, index), inspector, inspection, &done)?;
+        evm = next;
+        earlier_logs += executed.result.logs().len();
+        evm.parts().0.commit(executed.state);
+        results.push(result);
+    }
+    Ok(results)
 }
 
 /// Executes the step before the transactions of `block` and the first `count` transactions, in
@@ -227,7 +266,7 @@ fn block_evm<'d, V: ChargedVm>(vm: &V, db: CallDb<'d>, env: &EvmEnv) -> CallEvm<
     CallEvm::new(factory, db, env.clone(), NoOpInspector {}, precompiles)
 }
 
-/// Executes a transaction in `evm` with `inspector`. Returns the EVM for another transaction.
+/// Executes a transaction in `evm` with `inspector`, and commits nothing. Also returns the EVM for another transaction.
 fn inspect<'d, V: ChargedVm, I, T>(
     vm: &V,
     evm: CallEvm<'d, NoOpInspector>,
@@ -236,7 +275,7 @@ fn inspect<'d, V: ChargedVm, I, T>(
     mut inspector: I,
     inspection: Inspection,
     done: impl FnOnce(Inspected<'_, '_, I>) -> T,
-) -> Result<(T, CallEvm<'d, NoOpInspector>), ExecutionError<SourceError>>
+) -> Result<(T, ResultAndState, CallEvm<'d, NoOpInspector>), ExecutionError<SourceError>>
 where
     I: Inspector<EthEvmContext<CallDb<'d>>>,
 {
@@ -257,7 +296,7 @@ where
     let block = &env.block_env;
     let before = StateBefore::new(db);
     let done = done(Inspected { index, inspector, tx: &tx, block, result: &result, before });
-    unfinished(db).map_or(Ok((done, evm)), Err)
+    unfinished(db).map_or(Ok((done, result, evm)), Err)
 }
 
 /// The reason why an execution on `db` stopped early, if it did.
