@@ -73,6 +73,10 @@ impl RpcServer {
         };
         server_task::spawn(&stopped, watch_health(reader, stopped.clone().shutdown()));
         methods::index_while_idle(Arc::clone(&node), stopped.clone());
+        // A test suite makes thousands of blocks, and asks for few fee histories.
+        if node.follows_geth() {
+            methods::derive_new_fees(Arc::clone(&node), stopped.clone());
+        }
         methods::maintain(node, stopped);
         Ok(Self { stop, addresses, authrpc })
     }

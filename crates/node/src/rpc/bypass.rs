@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
 /// A smaller result gains nothing.
-const MIN_BYTES: usize = 16 << 10;
+const MIN_BYTES: usize = 1 << 10;
 
 /// The place for the result of one call. A transport that can take it puts a clone into the request's extensions.
 #[derive(Clone, Debug, Default)]

@@ -8,6 +8,7 @@
 mod addresses;
 pub(crate) mod args;
 mod batcher;
+mod block_json;
 pub(crate) mod blocks;
 mod building;
 pub(crate) mod calls;
@@ -68,7 +69,9 @@ pub(crate) use extension::{Answer, Extension, Settings};
 pub(crate) use fault::Fault;
 pub(crate) use pool::{Deadline, Weight};
 pub(crate) use request::Request;
-pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_batch};
+pub(super) use {
+    addresses::index_while_idle, fees::derive_new_fees, filters::maintain, sending::send_batch,
+};
 
 use super::bypass::Bypass;
 use crate::Finality;

@@ -12,7 +12,9 @@ use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
-    Argument, ArgumentError, Call, Inconsistency, Quantity, Registry, RpcError, args::spelling,
+    Argument, ArgumentError, Call, Fault, Inconsistency, Quantity, Registry, RpcError,
+    args::spelling,
+    block_json::{self, BlockJson},
     transactions,
 };
 use crate::{ChainView, chain::BlockParts, rollup};
@@ -110,8 +112,16 @@ pub(crate) fn rpc_block(block: &RecoveredBlock, has_full_transactions: bool) -> 
 fn block_by<Id: Into<BlockId>>(
     call: &Call,
     (id, is_full): (Id, Option<bool>),
-) -> Result<Option<RpcBlock>, RpcError> {
-    find_block(call, id.into(), is_full.unwrap_or_default())
+) -> Result<Option<BlockJson>, Fault> {
+    let id = id.into();
+    let is_full = is_full.unwrap_or_default();
+    let view = call.view_of(Some(id))?;
+    let Some(number) = find(&view, id)? else { return Ok(None) };
+    let read = || read_block(call, &view, number, is_full);
+    Ok(Some(match is_full {
+        true => BlockJson::of::<{ block_json::WITH_TRANSACTIONS }, _>(call, &view, number, read)?,
+        false => BlockJson::of::<{ block_json::WITH_HASHES }, _>(call, &view, number, read)?,
+    }))
 }
 
 /// Converts a header for a response. It lacks the size, which needs the whole block.
@@ -137,13 +147,21 @@ pub(crate) fn find_block(
     is_full: bool,
 ) -> Result<Option<RpcBlock>, RpcError> {
     let view = call.view_of(Some(id))?;
-    let Some(number) = find(&view, id)? else { return Ok(None) };
-    let mut found = rpc_block(&*block(&view, number)?, is_full);
+    find(&view, id)?.map(|number| read_block(call, &view, number, is_full)).transpose()
+}
+
+fn read_block(
+    call: &Call,
+    view: &ChainView,
+    number: u64,
+    is_full: bool,
+) -> Result<RpcBlock, RpcError> {
+    let mut found = rpc_block(&*block(view, number)?, is_full);
     // Geth has dropped this member, but anvil and Hardhat have it.
     if !call.node.follows_geth() {
-        found.header.total_difficulty = Some(header(&view, number)?.total_difficulty);
+        found.header.total_difficulty = Some(header(view, number)?.total_difficulty);
     }
-    Ok(Some(found))
+    Ok(found)
 }
 
 /// Opens the block with this id and applies `read` to it. `None` if the chain has no such block.

@@ -11,8 +11,9 @@ use std::{
 };
 
 use alloy_eips::BlockNumHash;
+use alloy_primitives::map::DefaultHashBuilder;
 use quick_cache::{
-    DefaultHashBuilder, OptionsBuilder, Weighter,
+    OptionsBuilder, Weighter,
     sync::{Cache, DefaultLifecycle},
 };
 use warpline_storage::{Database, StorageError};
@@ -42,7 +43,7 @@ pub(super) trait Derived: Any + Send + Sync {
 
 /// Values of all kinds, within one limit of bytes. A scan of old blocks does not evict the values in frequent use.
 #[derive(Debug)]
-pub(super) struct DerivedCache(Cache<Key, Entry, EntryBytes>);
+pub(super) struct DerivedCache(Cache<Key, Entry, EntryBytes, DefaultHashBuilder>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Key {

@@ -10,6 +10,7 @@ use alloy_rpc_types_eth::FeeHistory;
 use parking_lot::Mutex;
 use warpline_storage::StoredHeader;
 
+pub(in crate::rpc) use self::of_block::derive_new_fees;
 use self::{
     of_block::{HeaderFees, Tips},
     upstream::UpstreamMinTip,

@@ -35,7 +35,7 @@ impl Responses {
         json.finish(written)
     }
 
-    /// As [`to_json`](Self::to_json), for a result that `write` encodes itself.
+    /// As [`to_json`](Self::to_json), for a result that `write` encodes itself. It must write exactly one JSON value.
     pub(super) fn write_json(
         &self,
         write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
@@ -61,7 +61,16 @@ impl Buffer {
     fn finish(self, written: serde_json::Result<()>) -> Answer {
         let text =
             written.and_then(|()| String::from_utf8(self.bytes).map_err(serde_json::Error::custom));
-        text.and_then(RawValue::from_string).map_err(|error| match error.io_error_kind() {
+        #[expect(
+            unsafe_code,
+            reason = "serde_json has no safe way to keep what it has written into a limited buffer"
+        )]
+        let json = text.map(|text| {
+            // SAFETY: serde_json or our own encoder has written one whole value, without white space around it. Debug
+            // builds check that. A second parse would take half the time of a large answer.
+            unsafe { RawValue::from_string_unchecked(text) }
+        });
+        json.map_err(|error| match error.io_error_kind() {
             Some(io::ErrorKind::OutOfMemory) => Fault::Other(no_memory()),
             Some(_) => RpcError::ResponseTooBig { max_bytes: self.max_bytes }.into(),
             None => RpcError::Serialize(error).into(),

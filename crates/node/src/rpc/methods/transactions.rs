@@ -15,7 +15,8 @@ use warpline_primitives::{Receipt, RecoveredBlock, StateSource as _, Transaction
 use warpline_storage::{PlacedReceipt, StoredHeader};
 
 use super::{
-    Call, Inconsistency, NumberOrTag, Quantity, Registry, RpcError,
+    Call, Fault, Inconsistency, NumberOrTag, Quantity, Registry, RpcError,
+    block_json::{self, BlockJson},
     blocks::{self, find},
     pending,
 };
@@ -447,14 +448,14 @@ pub(super) fn receipt(call: &Call, (hash,): (B256,)) -> Result<Option<ExtendedRe
     Ok(Some(extend_receipt(call, &rules, &block.header().header, receipt)))
 }
 
-fn block_receipts(
-    call: &Call,
-    (id,): (BlockId,),
-) -> Result<Option<Vec<ExtendedReceipt>>, RpcError> {
+fn block_receipts(call: &Call, (id,): (BlockId,)) -> Result<Option<BlockJson>, Fault> {
     let view = call.branch_of(id)?;
     let Some(number) = find(&view, id)? else { return Ok(None) };
-    let block = blocks::block(&view, number)?;
-    Ok(Some(extended_receipts(call, &block, &receipts_of(&view, &block)?)))
+    let read = || {
+        let block = blocks::block(&view, number)?;
+        Ok(extended_receipts(call, &block, &receipts_of(&view, &block)?))
+    };
+    BlockJson::of::<{ block_json::RECEIPTS }, _>(call, &view, number, read).map(Some)
 }
 
 pub(super) fn extended_receipts(

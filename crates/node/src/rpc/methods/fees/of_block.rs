@@ -6,11 +6,14 @@ use alloy_consensus::Transaction as _;
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use alloy_rpc_types_eth::TxGasAndReward;
+use jsonrpsee::server::StopHandle;
+use tokio::{sync::broadcast::error::RecvError, task::spawn_blocking};
 use warpline_storage::StoredHeader;
 
 use crate::{
     ChainView,
-    rpc::methods::{Call, RpcError, blocks, derived::Derived, transactions::check_receipts},
+    rpc::methods::{Call, Node, RpcError, blocks, derived::Derived, transactions::check_receipts},
+    server_task,
 };
 
 /// A block gives this many of its lowest tips to the suggestion of a tip.
@@ -42,6 +45,44 @@ pub(super) struct Tips {
 /// The tips in ascending order, each with the gas of all transactions up to its own.
 #[derive(Debug)]
 pub(super) struct TipsByGas(Box<[TxGasAndReward]>);
+
+/// Starts a task that derives the fees of each new block while it is in memory. Wallets ask for a fee history before
+/// each payment, and the first one would otherwise decode all its blocks.
+pub(in crate::rpc) fn derive_new_fees(node: Arc<Node>, stopped: StopHandle) {
+    let mut events = node.context.events.subscribe();
+    let derive_all = async move {
+        loop {
+            let added = match events.recv().await {
+                Ok(event) => event
+                    .added
+                    .last()
+                    .map(|last| BlockNumHash::new(last.block.number(), last.block.hash)),
+                Err(RecvError::Lagged(_)) => None,
+                Err(RecvError::Closed) => return,
+            };
+            let Some(block) = added else { continue };
+            let call = Call::new(&node);
+            // After a failure, a request derives the values, and reports the error.
+            let _ = spawn_blocking(move || derive_fees(&call, block)).await;
+        }
+    };
+    server_task::spawn(&stopped.clone(), async move {
+        tokio::select! {
+            () = derive_all => {}
+            () = stopped.shutdown() => {}
+        }
+    });
+}
+
+fn derive_fees(call: &Call, block: BlockNumHash) -> Result<(), RpcError> {
+    let view = call.view();
+    // The cache must not get the values of another block under this hash.
+    if view.hash(block.number)? == Some(block.hash) {
+        HeaderFees::of_range(call, &view, block.number..=block.number, block.hash)?;
+        Tips::of(call, &view, block)?;
+    }
+    Ok(())
+}
 
 impl Derived for HeaderFees {
     fn heap_bytes(&self) -> usize {
