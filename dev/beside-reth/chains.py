@@ -58,6 +58,11 @@ class Chain:
     def genesis(self) -> Path:
         return self.folder / "genesis.json"
 
+    @property
+    def rules(self) -> Path:
+        """The genesis file without its accounts."""
+        return self.folder / "rules.json"
+
     def copy_database(self, program: Program, to: Path, originals: Path) -> None:
         """Gives `to` a database with the genesis block and the imported blocks. Each program makes one only once."""
         original = originals / f"{self.folder.name}-{keccak(program.path.encode()).hex()}"
@@ -221,8 +226,9 @@ class Chains:
             new, blocks = Chain(Path(temporary) / "chain"), []
             new.folder.mkdir()
             new.genesis.write_text(json.dumps(genesis, separators=(",", ":")))
+            new.rules.write_text(json.dumps(genesis | {"alloc": {}}))
             timed(self.program.init(Path(temporary, "data"), new.genesis))
-            with (started(self.program, new.genesis, Path(temporary), "--http.api", "all") as node,
+            with (started(self.program, new.rules, Path(temporary), "--http.api", "all") as node,
                   (new.folder / "requests").open("wb") as requests, (new.folder / "chain.rlp").open("wb") as exported):
                 hashes = [node.rpc.call("eth_getBlockByNumber", "0x0", False)["hash"]]
                 timestamp = 0

@@ -82,7 +82,7 @@ class Methods:
         self.chain.copy_database(program, folder / "data", folder.parent.parent)
         head = len(self.chain.blocks())
         times = list[float]()
-        with started(program, self.chain.genesis, folder, "--http.api", "all", *RETH_OPTIONS * program.is_reth) as node:
+        with started(program, self.chain.rules, folder, "--http.api", "all", *RETH_OPTIONS * program.is_reth) as node:
             for _, payload, choice in self.chain.requests():
                 node.accept(payload, choice)
             if self.transactions is None:

@@ -117,15 +117,16 @@ class Node:
 
 
 @contextmanager
-def started(program: Program, genesis: Path, folder: Path, *options: object) -> Iterator[Node]:
+def started(program: Program, rules: Path, folder: Path, *options: object) -> Iterator[Node]:
     """A new process on the database `data` in `folder`. It has read none of the state."""
     data, secret, rpc, engine = folder / "data", folder / "secret", Client(), Client()
     secret.write_text(SECRET.hex())
     os.sync()
     ports = ["--http", "--http.port", rpc.port.number, "--authrpc.port", engine.port.number, "--authrpc.jwtsecret", secret]
-    chain = ["--chain", genesis] if program.is_reth else []
+    # reth keeps its genesis file in memory. With the accounts, that would count in its peak.
+    chain = ["--chain", rules, "--debug.skip-genesis-validation"] if program.is_reth else []
     with serving(program.command("node", data, *chain, *ports, *options), folder / "log", rpc, engine) as pid:
         await_idle(pid)
-        # This resets the peak of the memory, which could be that of parsing the genesis file.
+        # This resets the peak of the memory, so that the start does not count.
         Path(f"/proc/{pid}/clear_refs").write_text("5")
         yield Node(program.name, pid, rpc, engine)

@@ -57,7 +57,7 @@ class Payloads:
         times = dict[int, float]()
         counts = dict[int, tuple[Counts, Counts]]()
         refused = 0
-        with started(counters.program if counters else program, self.chain.genesis, folder, *self.options(program)) as node:
+        with started(counters.program if counters else program, self.chain.rules, folder, *self.options(program)) as node:
             settled = time.monotonic() + SETTLE_S
             for index, payload, choice in self.chain.requests():
                 if index in paced and index > self.chain.imported:
