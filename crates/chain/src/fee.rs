@@ -5,9 +5,7 @@
 
 use alloy_consensus::Header;
 use alloy_eips::{
-    eip1559::{
-        DEFAULT_BASE_FEE_MAX_CHANGE_DENOMINATOR, DEFAULT_ELASTICITY_MULTIPLIER, INITIAL_BASE_FEE,
-    },
+    eip1559::{DEFAULT_ELASTICITY_MULTIPLIER, INITIAL_BASE_FEE},
     eip4844::DATA_GAS_PER_BLOB,
 };
 use alloy_primitives::U256;
@@ -16,7 +14,11 @@ use crate::BlobParams;
 
 /// The base fee of a child of `parent` (EIP-1559). `base_fee` is the parent's base fee, or `None`
 /// if the parent is older than London.
-pub(crate) fn next_base_fee(parent: &Header, base_fee: Option<u64>) -> u64 {
+pub(crate) fn next_base_fee(
+    parent: &Header,
+    base_fee: Option<u64>,
+    change_denominator: u64,
+) -> u64 {
     let Some(base_fee) = base_fee else { return INITIAL_BASE_FEE };
     let target = parent.gas_limit / DEFAULT_ELASTICITY_MULTIPLIER;
     if target == 0 {
@@ -25,7 +27,7 @@ pub(crate) fn next_base_fee(parent: &Header, base_fee: Option<u64>) -> u64 {
     let distance = parent.gas_used.abs_diff(target);
     let change = u128::from(base_fee) * u128::from(distance)
         / u128::from(target)
-        / u128::from(DEFAULT_BASE_FEE_MAX_CHANGE_DENOMINATOR);
+        / u128::from(change_denominator.max(1));
     let change = u64::try_from(change).unwrap_or(u64::MAX);
     match parent.gas_used.cmp(&target) {
         std::cmp::Ordering::Equal => base_fee,

@@ -12,7 +12,7 @@ use alloy_hardforks::{EthereumHardfork, EthereumHardforks, ForkCondition};
 use alloy_primitives::{Address, FixedBytes, address};
 use serde::{Serialize, Serializer};
 
-use crate::{BlobParams, ChainSpec};
+use crate::{BaseFeeRules, BlobParams, ChainSpec};
 
 /// The precompiles with their names in EIP-7910 and the forks that introduce them.
 const PRECOMPILES: [(EthereumHardfork, &str, Address); 18] = [
@@ -68,6 +68,9 @@ pub struct ForkConfig {
     pub activation_time: u64,
     /// The blob parameters; `None` before Cancun.
     pub blob_schedule: Option<BlobParams>,
+    /// The rules for the base fee, if they are not Ethereum's. EIP-7910 lacks this member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_fee: Option<BaseFeeRules>,
     /// The chain id.
     #[serde(serialize_with = "quantity")]
     pub chain_id: u64,
@@ -98,7 +101,7 @@ impl ChainSpec {
             });
         // The DAO fork is also part of the identifier of chains that do not follow it.
         let forks = forks.chain(self.refused_dao().map(ForkFilterKey::Block));
-        let forks = forks.chain(self.confidential_time().map(ForkFilterKey::Time));
+        let forks = forks.chain(self.own_fork_times().map(ForkFilterKey::Time));
         let head = Head { number, timestamp, ..Head::default() };
         ForkFilter::new(head, genesis.hash_slow(), genesis.timestamp, forks).current()
     }
@@ -107,7 +110,7 @@ impl ChainSpec {
     pub fn fork_configs(&self, genesis: &Header, timestamp: u64) -> ForkConfigs {
         let forks = EthereumHardfork::VARIANTS.iter();
         let times = forks.filter_map(|fork| self.scheduled(*fork).as_timestamp());
-        let mut times: Vec<_> = times.chain(self.confidential_time()).collect();
+        let mut times: Vec<_> = times.chain(self.own_fork_times()).collect();
         times.sort_unstable();
         let (active, scheduled) = times.split_at(times.partition_point(|time| *time <= timestamp));
         let config = |time: Option<&u64>| time.map(|time| self.fork_config(genesis, *time));
@@ -116,6 +119,11 @@ impl ChainSpec {
             next: config(scheduled.first()),
             last: config(scheduled.last()),
         }
+    }
+
+    /// The start times of the rules that only Warpline has.
+    fn own_fork_times(&self) -> impl Iterator<Item = u64> {
+        self.confidential_time().into_iter().chain(self.base_fee_schedule().keys().copied())
     }
 
     fn fork_config(&self, genesis: &Header, time: u64) -> ForkConfig {
@@ -143,6 +151,8 @@ impl ChainSpec {
         ForkConfig {
             activation_time: if time <= genesis.timestamp { 0 } else { time },
             blob_schedule: self.blob_params_at(time),
+            base_fee: Some(self.base_fee_rules_at(time))
+                .filter(|rules| *rules != BaseFeeRules::default()),
             chain_id: self.chain_id(),
             fork_id: self.fork_id(genesis, number, time).hash.0.into(),
             precompiles: precompiles

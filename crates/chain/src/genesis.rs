@@ -13,6 +13,7 @@
 //!
 //! This module computes no state root. The caller passes it to [`Genesis::header`].
 
+mod base_fee;
 mod config;
 mod error;
 mod foreign;

@@ -39,6 +39,7 @@
 #![warn(missing_docs)]
 
 mod age;
+mod base_fee;
 mod blob;
 mod block_signature;
 mod body;
@@ -76,6 +77,7 @@ pub use alloy_eips::{
     eip7910::SystemContract,
 };
 pub use alloy_hardforks::{EthereumHardfork, EthereumHardforks, ForkCondition};
+pub use base_fee::BaseFeeRules;
 pub use blob::{BlobCounts, BlobSchedule};
 pub use block_signature::{BlockSignature, split_signature};
 pub use body::{BodyError, MAX_BLOCK_RLP_LEN};

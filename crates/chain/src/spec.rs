@@ -1,13 +1,15 @@
 //! The rules of a chain and their activation.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use alloy_consensus::Header;
 use alloy_eips::eip6110::MAINNET_DEPOSIT_CONTRACT_ADDRESS;
 use alloy_hardforks::{EthereumChainHardforks, EthereumHardfork, EthereumHardforks, ForkCondition};
 use alloy_primitives::Address;
 
-use crate::{BlobParams, BlobSchedule, DevRules, OpSchedule, blob::BlobTimeline, fee, network};
+use crate::{
+    BaseFeeRules, BlobParams, BlobSchedule, DevRules, OpSchedule, blob::BlobTimeline, fee, network,
+};
 
 /// The rules that a chain takes from the fork Amsterdam.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +40,8 @@ pub struct ChainSpec {
     /// The first block of the DAO fork, if this chain does not follow it.
     refused_dao: Option<u64>,
     confidential_time: Option<u64>,
+    /// By their start times.
+    base_fees: BTreeMap<u64, BaseFeeRules>,
     allows_equal_timestamps: bool,
     /// `None` if the genesis file does not say.
     legacy_system_calls: Option<bool>,
@@ -97,6 +101,7 @@ impl ChainSpec {
             deposit_contract: MAINNET_DEPOSIT_CONTRACT_ADDRESS,
             refused_dao: None,
             confidential_time: None,
+            base_fees: BTreeMap::new(),
             allows_equal_timestamps: false,
             legacy_system_calls: None,
             is_for_development: false,
@@ -184,6 +189,8 @@ impl ChainSpec {
                 // Its meaning depends on the state, so the caller compares it.
                 legacy_system_calls: _,
                 blobs: _,
+                // The caller compares them, to name the first difference.
+                base_fees: _,
                 chain_id,
                 deposit_contract,
                 refused_dao: _,
@@ -354,8 +361,36 @@ impl ChainSpec {
         let number = parent.number.saturating_add(1);
         self.is_london_active_at_block(number).then(|| {
             let london = self.is_london_active_at_block(parent.number);
-            fee::next_base_fee(parent, parent.base_fee_per_gas.filter(|_| london))
+            let BaseFeeRules { floor, change_denominator, .. } =
+                self.base_fee_rules_at(parent.timestamp);
+            let base_fee = parent.base_fee_per_gas.filter(|_| london);
+            fee::next_base_fee(parent, base_fee, change_denominator).max(floor)
         })
+    }
+
+    /// Gives the blocks from `time` on these rules for the base fee, until later ones start. Other clients cannot follow
+    /// such a chain.
+    #[must_use]
+    pub fn with_base_fee_rules(mut self, time: u64, rules: BaseFeeRules) -> Self {
+        self.base_fees.insert(time, rules);
+        self
+    }
+
+    /// The chain's own rules for the base fee, by their start times in Unix seconds.
+    pub const fn base_fee_schedule(&self) -> &BTreeMap<u64, BaseFeeRules> {
+        &self.base_fees
+    }
+
+    /// The rules for the base fee of a block at `timestamp`.
+    pub fn base_fee_rules_at(&self, timestamp: u64) -> BaseFeeRules {
+        let newest = self.base_fees.range(..=timestamp).next_back();
+        newest.map(|(_, rules)| *rules).unwrap_or_default()
+    }
+
+    /// The first time at which the two chains have different rules for the base fee.
+    pub fn first_base_fee_difference(&self, other: &Self) -> Option<u64> {
+        let starts = self.base_fees.keys().chain(other.base_fees.keys()).copied();
+        starts.filter(|time| self.base_fee_rules_at(*time) != other.base_fee_rules_at(*time)).min()
     }
 
     /// The required excess blob gas of a child of `parent` at `timestamp` (EIP-4844, EIP-7918);

@@ -142,6 +142,7 @@ pub(super) fn chain(
             .with_confidential_time(time)
             .ok_or_else(|| GenesisError::UnknownFork { path: config.path(CONFIDENTIAL) })?;
     }
+    spec = super::base_fee::add_to(spec, config)?;
     // As in geth, a chain without this field has no deposit contract.
     Ok(spec.with_deposit_contract(config.address("depositContractAddress")?.unwrap_or_default()))
 }

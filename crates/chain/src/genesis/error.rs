@@ -133,6 +133,15 @@ pub enum FieldProblem {
         /// The length of the value in bytes.
         found: usize,
     },
+    /// The field's name is not a Unix time in seconds.
+    #[error("not a start time: name each entry by a Unix time in seconds, such as \"0\"")]
+    NotATime,
+    /// The object cannot have this field.
+    #[error("unknown: use {}", .known.join(", "))]
+    Unknown {
+        /// The fields that it can have.
+        known: &'static [&'static str],
+    },
     /// The account or the fork is listed twice. The two names may be written differently.
     #[error("listed twice, perhaps under another name: remove one of the two")]
     Duplicate,

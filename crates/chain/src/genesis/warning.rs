@@ -111,7 +111,7 @@ pub(super) fn of_file(
     chain: &ChainSpec,
 ) -> Vec<GenesisWarning> {
     let mut warnings = of_names(file, &OF_FILE);
-    warnings.extend(of_config(config, &[]));
+    warnings.extend(of_config(config, &[super::base_fee::FIELD]));
     warnings.extend(foreign::rejected(config).map(GenesisWarning::Unsupported));
     if let Ok(Some(schedule)) = config.object("blobSchedule") {
         for fork in schedule.names() {

@@ -217,6 +217,7 @@ impl BlockVm for Ethereum {
         let logs = receipts.iter().flat_map(|receipt| receipt.logs());
         // anvil's chains have no contracts for requests.
         let needs_contracts = self.spec.dev_rules().is_none();
+        pay_base_fees(&self.spec, evm, &block.header, receipts)?;
         finish_block(&ExecutorSpec(Arc::clone(&self.spec)), evm, block, logs, needs_contracts)
     }
 }
@@ -335,6 +336,22 @@ fn collect_requests<'l, DB: BlockDb>(
         SystemCaller::new(spec).append_post_execution_changes(evm, &mut requests)?;
     }
     Ok(requests)
+}
+
+/// Pays the base fees of a block to their [recipient](warpline_chain::BaseFeeRules::recipient), if the chain has one.
+pub(super) fn pay_base_fees<DB: BlockDb>(
+    spec: &ChainSpec,
+    evm: &mut DeferringEvm<DB>,
+    header: &Header,
+    receipts: &[Receipt],
+) -> Result<(), BlockExecutionError> {
+    let Some(recipient) = spec.base_fee_rules_at(header.timestamp).recipient else { return Ok(()) };
+    // From Amsterdam on, the header counts more gas than the senders have paid for. Paying that would mint coins.
+    let paid_gas = receipts.last().map_or(0, Receipt::cumulative_gas_used);
+    let fees = u128::from(header.base_fee_per_gas.unwrap_or_default()) * u128::from(paid_gas);
+    evm.db_mut()
+        .increment_balances((fees > 0).then_some((recipient, fees)))
+        .map_err(BlockExecutionError::other)
 }
 
 /// Pays the rewards and withdrawals of `block`.

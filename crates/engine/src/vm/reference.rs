@@ -43,7 +43,7 @@ pub(crate) use any_chain::execute_plainly;
 
 use super::{
     BlockVm as _, CodeCache, DeferringEvm, Ethereum, account_of,
-    ethereum::{ExecutorSpec, WithoutDao, env_of_header, finish_block, pre_block},
+    ethereum::{ExecutorSpec, WithoutDao, env_of_header, finish_block, pay_base_fees, pre_block},
     hashes, info_of, relist_withdrawals,
 };
 use crate::{ExecutionError, InvalidBlock, SourceError, loops};
@@ -154,6 +154,7 @@ fn run<S: StateSource>(
     let EthBlockExecutor { evm, receipts, blob_gas_used, .. } = executor;
     let mut evm = for_steps(evm);
     let logs = receipts.iter().flat_map(Receipt::logs);
+    pay_base_fees(spec, &mut evm, header, &receipts)?;
     let requests = finish_block(&forks, &mut evm, block, logs, spec.dev_rules().is_none())?;
     let result = BlockExecutionResult { receipts, requests, gas_used, blob_gas_used };
     let mut db = evm.into_db();

@@ -6,10 +6,10 @@
 
 use std::num::{NonZeroU32, NonZeroU64};
 
-use alloy_primitives::{Address, U256};
+use alloy_primitives::{Address, U160, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use warpline_chain::{
-    AmsterdamRules, BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork,
+    AmsterdamRules, BaseFeeRules, BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork,
     EthereumHardforks, ForkCondition, OpFork, OpSchedule,
 };
 
@@ -65,7 +65,7 @@ struct Fork {
     /// - the merge: the block at which the network splits, if any;
     /// - Regolith: the rollup's EIP-1559 elasticity and two denominators, and a flag for large
     ///   contracts;
-    /// - [`DEVELOPMENT`] and [`CONFIDENTIAL`]: see these constants.
+    /// - [`DEVELOPMENT`], [`CONFIDENTIAL`] and [`BASE_FEE`]: see these constants.
     parameters: Vec<u64>,
     /// Only for the merge: the terminal total difficulty.
     difficulty: U256,
@@ -86,6 +86,8 @@ const LEGACY_SYSTEM_CALLS: &str = "LegacySystemCalls";
 
 /// Its parameter is the time at which the precompile starts.
 const CONFIDENTIAL: &str = "Confidential";
+/// Its parameters are the start time, the floor, the denominator, and the recipient as three numbers, the lowest first.
+const BASE_FEE: &str = "BaseFee";
 
 const AT_BLOCK: u8 = 0;
 const AT_TIME: u8 = 1;
@@ -208,7 +210,8 @@ impl Rules {
             schedule.insert(fork, counts);
         }
         let is_relaxation = |it: &&Fork| {
-            [EQUAL_TIMESTAMPS, DEVELOPMENT, CONFIDENTIAL, LEGACY_SYSTEM_CALLS].contains(&&*it.name)
+            [EQUAL_TIMESTAMPS, DEVELOPMENT, CONFIDENTIAL, LEGACY_SYSTEM_CALLS, BASE_FEE]
+                .contains(&&*it.name)
         };
         let (relaxations, forks): (Vec<_>, Vec<_>) = self.forks.iter().partition(is_relaxation);
         let forks = forks.into_iter().map(Fork::condition).collect::<Result<Vec<_>, _>>()?;
@@ -238,9 +241,17 @@ fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
     });
     let equal = chain.allows_equal_timestamps().then(|| entry(EQUAL_TIMESTAMPS, Vec::new()));
     let confidential = chain.confidential_time().map(|it| entry(CONFIDENTIAL, vec![it]));
+    let base_fees = chain.base_fee_schedule().iter().map(move |(time, rules)| {
+        let recipient = U160::from_be_slice(rules.recipient.unwrap_or_default().as_slice());
+        entry(
+            BASE_FEE,
+            [[*time, rules.floor, rules.change_denominator], recipient.into_limbs()].concat(),
+        )
+    });
     equal
         .into_iter()
         .chain(confidential)
+        .chain(base_fees)
         .chain(chain.has_legacy_system_calls().then(|| entry(LEGACY_SYSTEM_CALLS, Vec::new())))
         .chain(chain.is_for_development().then(|| entry(DEVELOPMENT, parameters)))
 }
@@ -252,6 +263,12 @@ fn relaxed(chain: ChainSpec, entry: &Fork) -> Result<ChainSpec, ChainProblem> {
         (CONFIDENTIAL, &[time]) => chain.with_confidential_time(time).ok_or_else(|| {
             ChainProblem::UnknownFork("Confidential, of the feature `confidential`".into())
         }),
+        (BASE_FEE, &[time, floor, change_denominator, low, middle, high @ 0..=0xffff_ffff]) => {
+            let recipient = Address::from(U160::from_limbs([low, middle, high]));
+            let recipient = (!recipient.is_zero()).then_some(recipient);
+            Ok(chain
+                .with_base_fee_rules(time, BaseFeeRules { floor, change_denominator, recipient }))
+        }
         (DEVELOPMENT, []) => Ok(chain.for_development()),
         (DEVELOPMENT, &[has_code @ 0..2, code, has_memory @ 0..2, memory, caps @ 0..2, lag]) => {
             let mut rules = DevRules::default();
@@ -364,6 +381,14 @@ mod tests {
             (DevRules::default(), ChainSpec::at_fork(EthereumHardfork::Osaka, 9));
         (own.code_size_limit, own.number_lag) = (Some(0), 3);
         chains.push(osaka.clone().with_legacy_system_calls(true));
+        let recipient = Some(Address::repeat_byte(0xfe));
+        let fees = BaseFeeRules { floor: 7, change_denominator: 50, recipient };
+        chains.push(
+            osaka
+                .clone()
+                .with_base_fee_rules(9, fees)
+                .with_base_fee_rules(20, BaseFeeRules::default()),
+        );
         chains.extend([osaka.clone().with_equal_timestamps(), osaka.with_dev_rules(own)]);
         for chain in chains {
             let rules = Rules::of(&chain);
@@ -382,6 +407,7 @@ mod tests {
             assert_eq!(again.op_stack(), chain.op_stack());
             assert_eq!(again.dev_rules(), chain.dev_rules());
             assert_eq!(again.has_legacy_system_calls(), chain.has_legacy_system_calls());
+            assert_eq!(again.base_fee_schedule(), chain.base_fee_schedule());
             assert_eq!(again.allows_equal_timestamps(), chain.allows_equal_timestamps());
             assert_eq!(again.deposit_contract(), chain.deposit_contract());
             assert_eq!(Rules::of(&again), rules);

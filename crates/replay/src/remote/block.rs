@@ -23,7 +23,7 @@ pub(super) struct Fetched {
     pub(super) rlp: Bytes,
     /// Whether a transaction creates a contract.
     pub(super) has_creations: bool,
-    /// The recipients of ommer rewards and withdrawals.
+    /// The recipients of ommer rewards, withdrawals and base fees.
     pub(super) credited: Vec<Address>,
     pub(super) transaction_hashes: Vec<B256>,
 }
@@ -53,6 +53,8 @@ impl<R: JsonRpc> RemoteNode<R> {
         let withdrawals = block.body.withdrawals.iter().flatten();
         let credited = withdrawals.map(|withdrawal| withdrawal.address);
         let credited = credited.chain(block.body.ommers.iter().map(|ommer| ommer.beneficiary));
+        let credited =
+            credited.chain(self.rules_for(head).base_fee_rules_at(head.header.timestamp).recipient);
         let transactions = &block.body.transactions;
         Ok(Fetched {
             credited: credited.collect(),

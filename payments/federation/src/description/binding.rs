@@ -48,6 +48,12 @@ impl Description {
                 "another `confidentialTime` in its genesis file than `confidential_time` in the description",
             ));
         }
+        // A sequencer can price a forced withdrawal out only by burning coins. A floor or a recipient would make that free.
+        if chain.rules().is_some_and(|rules| !rules.base_fee_schedule().is_empty()) {
+            return Err(OtherPeg(
+                "`baseFeeSchedule` in its genesis file, which a sidechain must not have",
+            ));
+        }
         // After a change of the operator set, the contract's operators differ from the
         // description's. The check of `pegId` below still covers the initial set.
         let is_handed_over =
