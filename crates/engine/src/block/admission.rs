@@ -31,14 +31,22 @@ pub struct Budget {
     /// [`BlockVm::encoded_len`](crate::BlockVm::encoded_len). EIP-7934 limits the whole block, so
     /// the caller must subtract header, ommers and withdrawals.
     pub bytes: usize,
-    /// When to end the block.
+    /// When to end the block. A parallel execution interrupts the transaction that runs then.
     pub deadline: Option<Instant>,
+    /// When to end a block that has a transaction. This time interrupts none, so a slow one still gets a block.
+    pub soft_deadline: Option<Instant>,
 }
 
 impl Default for Budget {
     /// No limits except the gas limit of the header and the blob gas limit of the fork.
     fn default() -> Self {
-        Self { gas: u64::MAX, blob_gas: u64::MAX, bytes: usize::MAX, deadline: None }
+        Self {
+            gas: u64::MAX,
+            blob_gas: u64::MAX,
+            bytes: usize::MAX,
+            deadline: None,
+            soft_deadline: None,
+        }
     }
 }
 
@@ -69,7 +77,7 @@ pub enum BuildEnd {
     NoMoreCandidates,
     /// The remaining gas is too little for any transaction.
     Full,
-    /// The deadline passed.
+    /// A deadline passed.
     Deadline,
     /// The caller cancelled the execution.
     Cancelled,
@@ -171,9 +179,14 @@ impl Admission {
         Self { gas: BlockGas::default(), building: budget.map(Building::new), rules }
     }
 
-    /// Whether a new block has no gas left for any transaction.
-    pub(crate) fn is_full(&self) -> bool {
-        self.building.is_some() && self.gas.available(&self.rules) < self.rules.least_gas
+    /// Why a new block takes no further transaction.
+    pub(crate) fn end(&self) -> Option<BuildEnd> {
+        let Building { budget, included, .. } = self.building.as_ref()?;
+        if self.gas.available(&self.rules) < self.rules.least_gas {
+            return Some(BuildEnd::Full);
+        }
+        let is_late = budget.soft_deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        (is_late && !included.is_empty()).then_some(BuildEnd::Deadline)
     }
 
     /// Gas used by the block, as its header states it.

@@ -57,7 +57,7 @@ impl<'o, R> Ledger<'o, R> {
         if early.is_some() && self.admission.building.is_none() {
             return Err(ExecutionError::Cancelled);
         }
-        let end = early.or_else(|| self.admission.is_full().then_some(BuildEnd::Full));
+        let end = early.or_else(|| self.admission.end());
         self.end = self.end.or(end);
         Ok(end)
     }

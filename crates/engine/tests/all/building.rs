@@ -155,6 +155,14 @@ fn a_deadline_that_has_passed_leaves_an_empty_valid_block() {
 }
 
 #[test]
+fn a_soft_deadline_that_has_passed_still_lets_the_first_valid_candidate_in() {
+    let payments = (0..9).map(|_| Tx::pay(ALICE, BOB, 1));
+    let case = case().tx(Tx::pay(CAROL, BOB, 1).nonce(1000)).txs(payments);
+    let built = build(&case, budget(|budget| budget.soft_deadline = Some(Instant::now())));
+    assert_eq!((built.end, &built.included[..]), (BuildEnd::Deadline, &[1][..]));
+}
+
+#[test]
 fn nothing_to_choose_from() {
     let built = build(&case(), Budget::default());
     assert_eq!((built.end, built.considered()), (BuildEnd::NoMoreCandidates, 0));
