@@ -7,12 +7,11 @@ use std::{
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
-use parking_lot::Mutex;
 use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking, time::sleep};
 use warpline_format::resources::is_out_of_files;
 use warpline_node::{
-    Arrival, ChainReader, Concern, Condition, Finality, Health, IncomingBlock, Quarantine,
-    Sequencer, Verdict, encode_block, header_of, pool::PooledTransaction,
+    ChainReader, Concern, Condition, Finality, Health, Quarantine, Sequencer, Verdict,
+    encode_block, header_of, pool::PooledTransaction,
 };
 
 use crate::{Failure, Outcome, Replica};
@@ -33,8 +32,6 @@ pub(crate) struct NodeChain {
     reader: ChainReader,
     health: Health,
     new_transactions: Arc<tokio::sync::Mutex<UnboundedReceiver<Arc<PooledTransaction>>>>,
-    /// The last block that this node has made. It need not decode that block again.
-    made: Arc<Mutex<Option<(Bytes, IncomingBlock)>>>,
     /// How far the clock is ahead of that of the machine, for tests.
     clock_ahead_ms: i64,
 }
@@ -57,25 +54,8 @@ impl NodeChain {
             reader,
             health,
             new_transactions: Arc::new(new_transactions.into()),
-            made: Arc::default(),
             clock_ahead_ms,
         })
-    }
-
-    async fn decode(&self, rlp: Bytes) -> Result<Option<Arrival>, Failure> {
-        let made = self.made.lock().take();
-        if let Some((_, block)) = made.filter(|(made, _)| *made == rlp) {
-            return Ok(Some(block.into()));
-        }
-        let sequencer = self.sequencer.clone();
-        let decode = move || match sequencer.arrival_of(&rlp) {
-            Ok(arrival) => Some(arrival),
-            Err(error) => {
-                tracing::error!(%error, "a block of the cluster cannot be decoded");
-                None
-            }
-        };
-        Ok(spawn_blocking(decode).await?)
     }
 }
 
@@ -104,11 +84,7 @@ impl Replica for NodeChain {
     }
 
     async fn next_block(&self) -> Result<Bytes, Failure> {
-        let block = self.sequencer.next_block().await?;
-        let rlp = Bytes::from(encode_block(&block));
-        let (block, encoded_len) = (Arc::unwrap_or_clone(block), Some(rlp.len()));
-        *self.made.lock() = Some((rlp.clone(), IncomingBlock { block, encoded_len }));
-        Ok(rlp)
+        Ok(encode_block(&*self.sequencer.next_block().await?).into())
     }
 
     async fn held_back(&self) {
@@ -138,10 +114,8 @@ impl Replica for NodeChain {
             return Ok(Outcome::Applied(id));
         }
         let verdict = loop {
-            let Some(arrival) = self.decode(block.clone()).await? else {
-                return Ok(Outcome::Void);
-            };
-            let applied = self.sequencer.run(|builder| builder.apply(arrival)).await?;
+            let rlp = block.clone();
+            let applied = self.sequencer.run(move |builder| builder.apply(&rlp)).await?;
             if let Err(error) = &applied
                 && is_out_of_files(error)
             {
@@ -196,7 +170,9 @@ impl Replica for NodeChain {
     }
 
     fn waiting_transactions(&self) -> Vec<Bytes> {
-        let waiting = self.sequencer.with_pool(|pool| pool.transactions());
+        let mut waiting = self.sequencer.with_pool(|pool| pool.transactions());
+        // A mempool takes some transactions only after the earlier ones of their sender.
+        waiting.sort_by_key(|transaction| transaction.nonce());
         waiting.iter().map(|transaction| transaction.encode()).collect()
     }
 

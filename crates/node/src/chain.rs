@@ -30,7 +30,7 @@ mod health_checks;
 mod history;
 mod layers;
 mod loaded;
-pub(crate) mod log;
+mod log;
 mod logs;
 pub(crate) mod metrics;
 pub(crate) mod open;
@@ -38,11 +38,11 @@ mod optimistic_root;
 mod parts;
 mod peg;
 pub(crate) mod prewarm;
-mod proposal;
 mod read_pool;
 mod recent;
 mod reverts;
 mod rules;
+mod sealed;
 mod spare_memory;
 mod steps;
 mod tree;
@@ -64,24 +64,27 @@ use warpline_trie::StateTrie;
 
 pub use self::{
     arrival::Arrival,
-    build::{BlockAttributes, BuildError, NewBlock, Publish},
+    build::{BlockAttributes, BuildError},
     durability::has_log,
     edit::{Edit, Snapshot},
     finality::Finality,
     history::History,
     log::encode_block,
     open::{Adopted, ChainSource, OpenError},
+    sealed::NewBlock,
     view::{ChainState, ChainView},
     writer::ChainReader,
 };
 
 pub(crate) use self::{
     branch::Purpose,
-    build::BuildLimits,
+    build::{BlockOrder, Destiny},
     expected::{ExpectedReads, Keys},
     layers::Layers,
     loaded::LoadedBlock,
     parts::BlockParts,
+    sealed::SealedBlock,
+    tree::MAX_DISTANCE as MAX_REORG_DEPTH,
     view::ChainInstance,
 };
 use self::{logs::Logs, peg::Peg, read_pool::ReadPool, tries::Tries, writer::Writer};
@@ -338,6 +341,18 @@ impl Chain {
             });
         }
         Ok(Imported::Extended)
+    }
+
+    /// Makes block `hash` the head, if it is this node's [proposal](Self::propose) and follows the head.
+    pub(crate) fn adopt_proposal(&mut self, hash: B256) -> Result<bool, ImportError> {
+        let proposal = self
+            .writer
+            .with_tree(|tree| tree.side_block(hash).filter(|_| tree.proposal() == Some(hash)));
+        let Some(proposal) = proposal else { return Ok(false) };
+        self.check_credits_again(&[proposal])?;
+        let imported = self.set_head(hash).transpose();
+        imported.iter().for_each(metrics::imported);
+        Ok(imported.transpose()?.is_some())
     }
 
     /// Waits until all blocks of the chain are on the disk.

@@ -186,7 +186,7 @@ pub struct RpcLimits {
     pub evm_timeout: u64,
     /// Time limit for a whole call, in seconds. A batch has four times as long.
     pub timeout: u64,
-    /// Number of threads that run calls; 0 for two per core.
+    /// Number of threads that run calls; 0 for two for each thread of the engine.
     pub threads: usize,
     /// Maximum number of calls that wait for a thread.
     pub max_waiting: usize,

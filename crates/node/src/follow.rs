@@ -8,6 +8,7 @@
 //!
 //! Only the last role has a mempool beside those of its peers, so only it runs the `relay`.
 
+mod behind;
 pub(crate) mod certificates;
 mod failover;
 mod finality;
@@ -16,6 +17,7 @@ mod missing;
 mod peer;
 pub(crate) mod range;
 mod relay;
+mod rules;
 mod start;
 
 use std::{
@@ -25,12 +27,17 @@ use std::{
     time::Duration,
 };
 
-use alloy_eips::BlockNumHash;
-use alloy_primitives::{Address, B256, U64};
+use alloy_consensus::{
+    TxEnvelope,
+    transaction::{Recovered, SignerRecoverable as _},
+};
+use alloy_eips::{BlockNumHash, Decodable2718 as _, Encodable2718 as _};
+use alloy_primitives::{Address, B256, U64, keccak256};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use warpline_replay::{FetchError, JsonRpc, RpcAnswer, RpcRequest, TransportError};
+use warpline_primitives::Transaction;
+use warpline_replay::{FetchError, JsonRpc, RpcAnswer, RpcRequest, TransportError, ask};
 use warpline_storage::StorageError;
 
 use self::peer::Peer;
@@ -60,6 +67,20 @@ impl BlockMaker {
         let answer = answers.ok()?.pop()?.ok()?;
         Some(serde_json::from_str::<U64>(answer.get()).ok()?.to())
     }
+
+    /// The transaction with this hash, if the sequencer has it. The hash and the signature prove it.
+    pub(crate) fn transaction(
+        &self,
+        hash: B256,
+    ) -> Result<Option<Recovered<Transaction>>, FetchError> {
+        let found: Option<TxEnvelope> = ask(&self.0, "eth_getTransactionByHash", json!([hash]))?;
+        // JSON states a hash, which decoding does not check.
+        let encoded = found.map(|envelope| Transaction::from(envelope).encoded_2718());
+        let genuine = encoded.filter(|encoded| keccak256(encoded) == hash);
+        Ok(genuine.and_then(|encoded| {
+            Transaction::decode_2718_exact(&encoded).ok()?.try_into_recovered().ok()
+        }))
+    }
 }
 
 impl fmt::Debug for BlockMaker {
@@ -87,6 +108,8 @@ pub(crate) enum FollowError {
     Peg(#[from] Refusal),
     #[error(transparent)]
     Storage(#[from] StorageError),
+    #[error(transparent)]
+    Rules(#[from] rules::Difference),
     #[error("the other node has a different genesis block: it follows another chain")]
     OtherChain,
     #[error("it lacks the block: it is behind, on another chain, or has expired its history")]
@@ -127,6 +150,7 @@ impl FollowError {
             },
             Self::StateRootMismatch { .. }
             | Self::Peg(_)
+            | Self::Rules(_)
             | Self::LacksFinal(_)
             | Self::Future { .. }
             | Self::ReorgTooDeep => true,
@@ -233,10 +257,14 @@ impl Peers {
         receiver.recv_timeout(PATIENCE).map_err(|_| "no peer has the answer".into())
     }
 
-    /// The position of a peer among the `--follow` flags, for the log. A URL can contain an API key.
+    /// The position of a peer among the flags that name them, for the log. A URL can contain an API key.
     fn position(&self, index: usize) -> usize {
-        // The first peer is the last flag.
-        if index == 0 { self.all.len() } else { index }
+        match self.role {
+            Role::Sequencer | Role::Member => index + 1,
+            // The first peer is the last flag.
+            Role::Follower | Role::Driven if index == 0 => self.all.len(),
+            Role::Follower | Role::Driven => index,
+        }
     }
 }
 

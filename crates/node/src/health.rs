@@ -88,6 +88,8 @@ pub enum Concern {
     CatchUp,
     /// The node lacks blocks that its consensus client has named. It is syncing.
     Payloads,
+    /// Most peers have final blocks that the node lacks. It is syncing.
+    BehindPeers,
     /// The consensus client is silent.
     Consensus,
     /// The node fails to make blocks.
@@ -102,8 +104,6 @@ pub enum Concern {
     Peers,
     /// The node has lost blocks that it had confirmed. It is syncing.
     Healing,
-    /// The saved mempool waits until the node has caught up. It is syncing.
-    SavedMempool,
     /// The disk has only the database's reserve left, so the node adds no block.
     DiskSpace,
     /// Transactions wait in the mempool, and no peer answers.
@@ -128,9 +128,9 @@ impl Concern {
                 | Self::Upstream
                 | Self::CatchUp
                 | Self::Payloads
+                | Self::BehindPeers
                 | Self::Peers
                 | Self::Healing
-                | Self::SavedMempool
                 | Self::Quarantine
         )
     }
@@ -212,6 +212,11 @@ impl Health {
         self.0.state.lock().highest_block = number;
     }
 
+    /// The number of blocks that other nodes are known to have after block `head`.
+    pub(crate) fn lag(&self, head: u64) -> u64 {
+        self.0.state.lock().highest_block.saturating_sub(head)
+    }
+
     /// Notes that the block with this number exists. A higher block of another node stays the highest.
     pub(crate) fn note_block(&self, number: u64) {
         let state = &mut *self.0.state.lock();
@@ -288,10 +293,6 @@ impl Health {
         self.0.state.lock().is_behind = is_behind;
     }
 
-    pub(crate) fn is_behind(&self) -> bool {
-        self.0.state.lock().is_behind
-    }
-
     /// Notes whether the node has lost its block log. Its head is then no answer to `latest` until it is synced.
     pub(crate) fn set_lost_log(&self, has_lost_log: bool) {
         self.0.state.lock().has_lost_log = has_lost_log;
@@ -314,12 +315,6 @@ impl Health {
         self.0.state.lock().active().find(|it| concerns.contains(&it.0)).map(|it| it.1.to_owned())
     }
 
-    /// Whether the node would be synced, if it were not for `concern`.
-    pub(crate) fn is_in_step_without(&self, concern: Concern) -> bool {
-        *self.0.condition.borrow() == Condition::Ready
-            && !self.0.state.lock().active().any(|it| it.0 != concern && it.0.is_syncing())
-    }
-
     /// Whether a node that has just started lacks only a few announced blocks. It may still wait for its bitcoin node.
     pub(crate) fn is_in_first_sync(&self, stage: Stage, head: u64) -> bool {
         let state = self.0.state.lock();
@@ -338,7 +333,7 @@ impl Health {
     /// The second value says whether an import
     /// [chooses the head](crate::knowledge::Knowledge::has_external_head).
     pub(crate) fn stage(&self, head: u64, confirmed: u64) -> (Stage, bool) {
-        use Concern::{Consensus, DiskSpace, Import, Payloads, SavedMempool};
+        use Concern::{Consensus, DiskSpace, Import, Payloads};
         let is_cluster_ready = *self.0.condition.borrow() == Condition::Ready;
         let state = &mut *self.0.state.lock();
         let has = |concern| state.concerns.contains_key(&concern);
@@ -357,7 +352,7 @@ impl Health {
             || !is_cluster_ready && state.highest_block > head
         {
             (Stage::CatchingUp, false)
-        } else if has(Import) || has(Payloads) || has(SavedMempool) {
+        } else if has(Import) || has(Payloads) {
             (Stage::CatchingUp, has(Import))
         } else {
             (Stage::Suspect, false)

@@ -192,7 +192,7 @@ pub fn header_of(rlp: &[u8]) -> alloy_rlp::Result<(u64, B256)> {
     hashed_header(rlp).map(|(header, hash)| (header.number, hash))
 }
 
-fn hashed_header(rlp: &[u8]) -> alloy_rlp::Result<(Header, B256)> {
+pub(crate) fn hashed_header(rlp: &[u8]) -> alloy_rlp::Result<(Header, B256)> {
     let block = alloy_rlp::Header::decode_bytes(&mut &*rlp, true)?;
     let mut rest = block;
     let header = Header::decode(&mut rest)?;

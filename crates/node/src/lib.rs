@@ -89,7 +89,7 @@ mod vm;
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
     ChainSource, ChainState, ChainView, Edit, Finality, History, ImportError, Imported,
-    IncomingBlock, NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
+    IncomingBlock, NewBlock, OpenError, Snapshot, encode_block, has_log,
 };
 pub use dev::{accounts::DevAccounts, dump::StateDump, fork, journal, options::DevOptions};
 pub use health::{Concern, Condition, Health};
@@ -105,5 +105,4 @@ pub use warpline_pool as pool;
 pub use {
     chain::{Arrival, block_log::logged_final_block},
     quarantine::{Quarantine, QuarantineCause},
-    sequencer::journal::forget_transactions,
 };

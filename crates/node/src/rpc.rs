@@ -11,6 +11,7 @@
 
 mod bypass;
 pub(crate) mod codes;
+mod consensus;
 mod memory;
 pub(crate) mod methods;
 mod random_id;
@@ -37,7 +38,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_secs(1);
 pub struct RpcServer {
     stop: ServerHandle,
     addresses: transport::Addresses,
-    authrpc: Option<SocketAddr>,
+    consensus: Option<consensus::ConsensusServer>,
 }
 
 impl RpcServer {
@@ -58,19 +59,20 @@ impl RpcServer {
         }
         // Called for its side effect: it records the `startingBlock` of `eth_syncing`.
         reader.health().sync_progress(reader.view().head().header.number);
+        let (stopped, stop) = stop_channel();
+        // The Engine API opens first, because a validator that misses its slots stops the others too.
+        let consensus = match config.authrpc.enabled {
+            true => {
+                Some(consensus::ConsensusServer::start(config, context.clone(), &stopped).await?)
+            }
+            false => None,
+        };
         let node = Arc::new(methods::Node::new(context, config.rpc.clone(), settings));
         let methods = methods::all(&node)?;
-        let (stopped, stop) = stop_channel();
         let send_batch = methods::send_batch(&node);
         let memory = &node.memory.messages;
         let addresses =
             transport::listen(config, &hooks, &methods, &send_batch, memory, &stopped).await?;
-        let authrpc = if config.authrpc.enabled {
-            let methods = methods::for_consensus(&node)?;
-            Some(transport::listen_for_consensus(config, &methods, &send_batch, &stopped).await?)
-        } else {
-            None
-        };
         server_task::spawn(&stopped, watch_health(reader, stopped.clone().shutdown()));
         methods::index_while_idle(Arc::clone(&node), stopped.clone());
         // A test suite makes thousands of blocks, and asks for few fee histories.
@@ -78,7 +80,7 @@ impl RpcServer {
             methods::derive_new_fees(Arc::clone(&node), stopped.clone());
         }
         methods::maintain(node, stopped);
-        Ok(Self { stop, addresses, authrpc })
+        Ok(Self { stop, addresses, consensus })
     }
 
     /// The address of the HTTP server, if it is enabled.
@@ -92,8 +94,8 @@ impl RpcServer {
     }
 
     /// The address of the Engine API, if it is enabled.
-    pub const fn authrpc(&self) -> Option<SocketAddr> {
-        self.authrpc
+    pub fn authrpc(&self) -> Option<SocketAddr> {
+        self.consensus.as_ref().map(|server| server.address)
     }
 
     /// Stops the servers as soon as the node's state may be wrong.

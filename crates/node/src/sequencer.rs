@@ -16,7 +16,7 @@ mod builder;
 pub(crate) mod clock;
 mod consensus;
 mod idle;
-pub(crate) mod journal;
+mod mempool;
 mod payloads;
 mod schedule;
 mod settings;
@@ -50,7 +50,8 @@ use warpline_storage::StorageError;
 use crate::{
     Chain, ChainReader, ChainState, ChainView, Concern,
     pool::{
-        Decoder, Pool, PoolError, PooledTransaction, Rules, SenderAccount, SenderCode, WaitsFor,
+        Decoder, Mempool, Pool, PoolError, PooledTransaction, Rules, SenderAccount, SenderCode,
+        WaitsFor,
     },
 };
 
@@ -70,6 +71,8 @@ pub(crate) use upcoming::NextBlockEnv;
 const FEED_CAPACITY: usize = 1024;
 /// That capacity on a development node, where a test polls its filter after it has sent everything.
 const DEV_FEED_CAPACITY: usize = 1 << 15;
+
+const POOL_WAS_FULL: &str = "the transaction pool was full";
 
 /// The hash of a new transaction. A development node adds the body, because `evm_revert` can remove
 /// it before a filter is polled.
@@ -112,9 +115,7 @@ pub(crate) struct Shared {
     chain: ChainConfig,
     decoder: Decoder,
     pub(crate) activity: activity::Activity,
-    pub(crate) pool: Mutex<Pool>,
-    /// The file that keeps the mempool through a restart. Locked after `pool`.
-    journal: Mutex<Option<journal::Journal>>,
+    pub(crate) pool: Mempool,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
     /// As `arrivals`, for filters and subscriptions. The first subscriber creates it.
@@ -129,7 +130,6 @@ pub(crate) struct Shared {
     mines_at_once: AtomicBool,
     /// Wakes the task that gets the blocks of a consensus client.
     wants_blocks: Notify,
-    limbo: Mutex<blobs::Limbo>,
     /// Whether a thread gives waiting blobs their cell proofs.
     converts_blobs: AtomicBool,
     behavior: DevBehavior,
@@ -202,8 +202,7 @@ impl Sequencer {
             chain: chain.config().clone(),
             decoder,
             activity: activity::Activity::default(),
-            pool: Mutex::new(Pool::new(config.pool.clone())),
-            journal: Mutex::default(),
+            pool: Mempool::new(config.pool.clone()),
             arrivals: broadcast::Sender::new(FEED_CAPACITY),
             transaction_feed: OnceLock::new(),
             relay: OnceLock::new(),
@@ -211,7 +210,6 @@ impl Sequencer {
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
             wants_blocks: Notify::new(),
-            limbo: Mutex::default(),
             converts_blobs: AtomicBool::new(false),
             behavior: config.behavior,
             admission: config.admission,
@@ -232,7 +230,6 @@ impl Sequencer {
             awaits_agreement: config.awaits_agreement,
             proposal: None,
             client: payloads::Client::default(),
-            removed: Vec::new(),
             clock: config.clock,
             timestamp_interval: None,
             next_block: NextBlock::default(),
@@ -302,12 +299,11 @@ impl Sequencer {
     ) -> Vec<Result<Accepted, AddError>> {
         let (reader, _busy) = (&self.shared.reader, self.shared.activity.begin());
         let closed = |reason: &str| AddError::Refused(PoolError::Closed(reason.into()));
-        if let Some(reason) = reader.health().reason(&[
-            Concern::Healing,
-            Concern::SavedMempool,
-            Concern::DiskSpace,
-            Concern::Quarantine,
-        ]) {
+        let concern =
+            reader.health().reason(&[Concern::Healing, Concern::DiskSpace, Concern::Quarantine]);
+        // No block could include the transactions. The fault itself names a path, which is only for the operator.
+        let fault = || Some(reader.database().fault().map(|_| "its database has failed")?.into());
+        if let Some(reason) = concern.or_else(fault) {
             return transactions.iter().map(|_| Err(closed(&reason))).collect();
         }
         let mut added = self.insert(transactions, wants_outcomes);
@@ -353,11 +349,8 @@ impl Sequencer {
         }
         let state = view.state();
         let (mut dropped, mut new) = (Vec::new(), Vec::new());
-        let database = self.shared.reader.database();
         let add = |transaction: Result<PooledTransaction, AddError>| {
             let transaction = Arc::new(transaction?);
-            // After a database fault, no block could include the transaction until a restart.
-            database.fault().map_or(Ok(()), Err)?;
             let (hash, sender) = (*transaction.hash(), transaction.sender());
             let account = match accounts.get(&sender) {
                 _ if pool.is_known(&sender) => None,
@@ -375,7 +368,7 @@ impl Sequencer {
             }
             let replaced =
                 inserted.replaced.iter().map(|it| (it, "another transaction replaced it"));
-            let evicted = inserted.evicted.iter().map(|it| (it, "the transaction pool was full"));
+            let evicted = inserted.evicted.iter().map(|it| (it, POOL_WAS_FULL));
             dropped.extend(replaced.chain(evicted).map(|(it, reason)| (*it.hash(), reason)));
             let waits_for = inserted.waits_for;
             let is_awaited = wants_outcomes && waits_for.is_none();
@@ -383,14 +376,8 @@ impl Sequencer {
             Ok(Accepted { hash, waits_for, outcome })
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
-        // The journal is locked before the mempool is released, so both have the same order. The
-        // write then blocks no user of the mempool.
-        let mut journal = self.shared.journal.lock();
+        // This stores the transactions, before their senders get an answer.
         drop(pool);
-        if let Some(journal) = &mut *journal {
-            journal.add(&new, self.shared.reader.health());
-        }
-        drop(journal);
         self.shared.report_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
         if self.shared.arrivals.receiver_count() > 0 {
             let ready = added.iter().flatten().filter(|accepted| accepted.waits_for.is_none());
@@ -410,11 +397,16 @@ impl Sequencer {
             };
             let _ = transaction_feed.send(ready.map(|(_, it)| (*it.hash(), body(it))).collect());
         }
+        self.wake();
+        added
+    }
+
+    /// Tells the sequencer's thread that the mempool has new transactions.
+    fn wake(&self) {
         if !self.shared.is_notified.swap(true, Ordering::AcqRel) {
             // This fails only if the node stops.
             let _ = self.messages.send(Message::Transactions);
         }
-        added
     }
 
     /// Runs `task` on the thread that owns the chain, between two blocks.
@@ -485,7 +477,6 @@ impl Sequencer {
             pool.remove(transaction.hash());
         }
         drop(pool);
-        self.shared.record_removal(dropped.iter().map(|it| *it.hash()));
         let reason = Outcome::Dropped("a client has removed it".to_owned());
         self.shared.send_outcomes(dropped.iter().map(|dropped| (*dropped.hash(), reason.clone())));
         dropped.len()

@@ -1,5 +1,6 @@
 //! Runs a node: the servers, and the import of chain files, until it is told to stop.
 
+mod full_disk;
 mod late_blocks;
 mod peg;
 mod quarantine;
@@ -170,6 +171,9 @@ pub enum ServiceError {
     /// The node cannot agree with other machines.
     #[error("the cluster: {0}")]
     Agreement(#[source] AgreementError),
+    /// The disk was full, and has room again. The caller should start the node again, in a new process.
+    #[error("the disk has room again after a failed write: start the node again")]
+    RoomAgain,
     /// A task panicked. This is a bug in the node.
     #[error(transparent)]
     Task(#[from] JoinError),
@@ -207,7 +211,7 @@ pub async fn run(
     let (sequencer, mut thread) = Sequencer::start(chain, sequencer_config)?;
     let has_real_pool = config.sequencer.as_ref().is_some_and(|it| it.dev.is_none());
     if has_real_pool && let Some(directory) = reader.database().path().parent() {
-        sequencer.restore_pool(directory)?;
+        sequencer.open_mempool(directory)?;
     }
     let peers = Peers::new(&connections, role(&config, awaits_peers), &sequencer);
     let context = RpcContext {
@@ -249,6 +253,9 @@ pub async fn run(
     };
     let mut shutdown = pin!(shutdown);
     let mut agreed = Ok(());
+    let mut has_room_again = false;
+    // A development node would lose its edits and its snapshots.
+    let may_start_again = has_real_pool || !makes_blocks;
     // The node also stops if the sequencer's thread ends, because it would serve a stale head.
     tokio::select! {
         () = &mut shutdown => {}
@@ -259,6 +266,7 @@ pub async fn run(
         _ = sequencer.prewarm(), if has_real_pool => {}
         _ = peg::watch(&sequencer, &reader, connections, mines), if checks_peg => {}
         _ = late_blocks::watch(&sequencer), if checks_peg && chooses_its_head => {}
+        () = full_disk::until_room_again(&reader), if may_start_again => has_room_again = true,
         ended = agree => agreed = ended,
     }
     if let Err(error) = &agreed {
@@ -277,7 +285,10 @@ pub async fn run(
         // For example because a named pipe has no writer.
         warn!("an import does not end");
     }
-    sequencer.save_pool(true);
+    sequencer.shared.pool.sync();
+    if has_room_again {
+        return Err(ServiceError::RoomAgain);
+    }
     let written = spawn_blocking(move || reader.written(None)).await??;
     info!(head = written.head().header.number, "stopped");
     chain.ok().transpose()?.map(Chain::close_log).transpose()?;
@@ -393,6 +404,7 @@ async fn sync_blocks(
         Role::Driven => tokio::select! {
             stopped = peers.fetch_wanted() => return stopped,
             never = peers.relay() => match never {},
+            never = peers.watch_final_blocks(), if config.follow.is_some() => match never {},
         },
         Role::Follower => peers.follow(stopped).await,
         Role::Sequencer | Role::Member if has_peers => {

@@ -76,6 +76,14 @@ pub enum PoolError {
     /// The pool is full of transactions that pay more.
     #[error("txpool is full")]
     Full,
+    /// The transaction has expired before, and would wait again.
+    #[error(
+        "nonce too high: the transaction has expired, and the sender still has no transaction with nonce {missing}"
+    )]
+    Expired {
+        /// The nonce for which it would wait.
+        missing: u64,
+    },
     /// The sender has too many transactions in the pool.
     #[error("account limit exceeded: {sender} has {max} waiting transactions")]
     SenderFull {
@@ -84,7 +92,7 @@ pub enum PoolError {
         /// The highest number of transactions from one sender.
         max: usize,
     },
-    /// The sender delegates to a contract, and has a transaction in the pool already.
+    /// The sender delegates to a contract, and has as many transactions in the pool as it may.
     #[error("in-flight transaction limit reached for delegated accounts: {0}")]
     DelegatedSender(Address),
     /// The sender delegates to a contract, and the transaction would wait for another one.

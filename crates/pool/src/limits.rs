@@ -20,6 +20,8 @@ pub struct PoolLimits {
     pub transactions: usize,
     /// The highest number of transactions from one sender.
     pub per_sender: usize,
+    /// The same number for an account that delegates to a contract (EIP-7702), if the pool is [strict](Self::strict).
+    pub per_delegated_sender: usize,
     /// The highest sum of encoded lengths in bytes, without blobs.
     pub bytes: usize,
     /// The highest sum of encoded blobs, commitments and proofs in bytes.
@@ -32,7 +34,7 @@ pub struct PoolLimits {
     pub order: Order,
     /// Whether the pool defends itself against anonymous clients: a replacement must pay 10% more, or twice
     /// the prices if blobs are replaced; the next block must be able to contain transactions with
-    /// blobs; and an account that delegates to a contract (EIP-7702) has one transaction at a time.
+    /// blobs; and an account that delegates to a contract (EIP-7702) has few transactions at a time.
     pub strict: bool,
 }
 
@@ -43,6 +45,7 @@ impl PoolLimits {
             transactions: 10_000,
             // Enough for a payroll.
             per_sender: 1024,
+            per_delegated_sender: 1,
             bytes: 64 << 20,
             blob_bytes: 64 << 20,
             min_tip: 0,

@@ -3,16 +3,16 @@
 mod blobs;
 mod delegations;
 mod eviction;
+mod expiry;
 mod policy;
 #[cfg(test)]
 mod tests;
 
 use std::{
     cmp::Reverse,
-    collections::{BinaryHeap, binary_heap::PeekMut},
+    collections::{BTreeMap, BinaryHeap, binary_heap::PeekMut},
     fmt,
     sync::Arc,
-    time::Instant,
 };
 
 use alloy_primitives::{
@@ -26,6 +26,7 @@ use crate::{
     Bid, HeadFees, Order, PoolError, PoolLimits, PooledTransaction, SenderAccount, SenderCode,
 };
 use eviction::Victim;
+use expiry::ExpiredHashes;
 pub use policy::Policy;
 
 /// The result of adding a transaction to the pool.
@@ -69,6 +70,24 @@ pub struct Contents {
     pub queued: Vec<Arc<PooledTransaction>>,
 }
 
+/// A change of the pool, for its [store](crate::store).
+#[derive(Debug)]
+pub(crate) enum Change {
+    Added(Arc<PooledTransaction>),
+    Left(Arc<PooledTransaction>, Exit),
+    /// The blobs of a waiting transaction have other proofs now.
+    NewProofs(Arc<PooledTransaction>),
+}
+
+/// Why a transaction has left the pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Exit {
+    /// A block has used its nonce.
+    NonceUsed,
+    Expired,
+    Dropped,
+}
+
 /// The gas of a plain payment. Hardly any transaction uses less.
 const PAYMENT_GAS: u64 = 21_000;
 
@@ -80,6 +99,13 @@ pub struct Pool {
     /// Only senders with transactions.
     senders: AddressMap<Sender>,
     hashes: B256Map<Arc<PooledTransaction>>,
+    /// The same transactions, by their place in the order of arrival.
+    arrived: BTreeMap<u64, Arc<PooledTransaction>>,
+    /// Those of them with blobs.
+    with_blobs: BTreeMap<u64, Arc<PooledTransaction>>,
+    pub(crate) expired: ExpiredHashes,
+    /// The changes that the store lacks; `None` without a store.
+    pub(crate) changes: Option<Vec<Change>>,
     /// How many waiting transactions delegate an account.
     authorities: AddressMap<usize>,
     /// The number of pending transactions.
@@ -104,6 +130,10 @@ impl Pool {
             head: HeadFees { base_fee: 0, blob_base_fee: 0, gas_limit: u64::MAX },
             senders: AddressMap::default(),
             hashes: B256Map::default(),
+            arrived: BTreeMap::new(),
+            with_blobs: BTreeMap::new(),
+            expired: ExpiredHashes::default(),
+            changes: None,
             authorities: AddressMap::default(),
             pending: 0,
             ready: 0,
@@ -124,6 +154,10 @@ impl Pool {
     /// Which transactions a new block takes first.
     pub const fn order(&self) -> Order {
         self.limits.order
+    }
+
+    pub(crate) const fn limits(&self) -> &PoolLimits {
+        &self.limits
     }
 
     /// Adds a transaction. `account` is the sender's account after the head, or `None` if it does
@@ -153,21 +187,30 @@ impl Pool {
         let sender = self.senders.get(&address).unwrap_or(&new);
         self.check(sender, &transaction)?;
         let account = sender.account;
+        let room = self.room_for_newcomer();
+        let earlier_changes = self.changes.as_ref().map_or(0, Vec::len);
         self.arrivals += 1;
-        let entry = Entry { transaction, arrival: self.arrivals };
-        let replaced = self.place(entry, account);
-        let full = self.senders.get(&address).filter(|all| all.len() > self.limits.per_sender);
-        let last = full.and_then(Sender::last).map(|last| Arc::clone(&last.transaction));
-        if let Some(last) = &last {
-            self.remove(last.hash());
-        }
-        let mut evicted = self.make_room(replaced.as_ref())?;
-        evicted.extend(last);
+        let replaced = self.place(Entry { transaction, arrival: self.arrivals }, account);
+        let evicted = self.make_room(room, address, replaced.as_ref()).inspect_err(|_| {
+            // The pool is as before, so the store needs none of the steps in between.
+            self.changes.iter_mut().for_each(|changes| changes.truncate(earlier_changes));
+        })?;
         Ok(Inserted {
             replaced: replaced.map(|entry| entry.transaction),
             evicted,
             waits_for: self.senders.get(&address).and_then(|sender| self.obstacle(sender, nonce)),
         })
+    }
+
+    /// Adds a transaction that was accepted before, whatever the fees, the sender's funds and the limits are now. It
+    /// replaces one with the same nonce. Does nothing if that nonce is used. `account` is as for [`insert`](Self::insert).
+    pub fn restore(&mut self, transaction: Arc<PooledTransaction>, account: Option<SenderAccount>) {
+        let known = self.senders.get(&transaction.sender()).map(|sender| sender.account);
+        let account = known.or(account).unwrap_or_default();
+        if transaction.nonce() >= account.nonce && !self.hashes.contains_key(transaction.hash()) {
+            self.arrivals += 1;
+            self.place(Entry { transaction, arrival: self.arrivals }, account);
+        }
     }
 
     /// Checks whether the state and the other transactions of `sender` allow `transaction`.
@@ -185,6 +228,7 @@ impl Pool {
             return Err(CallRule::NonceTooLow { address, tx: nonce, state: account.nonce }.into());
         }
         self.check_policy(account, transaction)?;
+        self.check_expired(sender, transaction)?;
         if let Some(old) = sender.get(nonce) {
             let mut old = *old.transaction.bid();
             if self.follows_anvil() {
@@ -207,24 +251,25 @@ impl Pool {
 
     /// Tells the pool about a new head: what the next block demands, and the accounts that have
     /// changed. The pool ignores accounts that it does not [know](Self::is_known). Transactions
-    /// with used nonces leave the pool.
+    /// with used nonces leave the pool, and are returned.
     pub fn update(
         &mut self,
         head: &HeadFees,
         changed: impl IntoIterator<Item = (Address, Option<SenderAccount>)>,
-    ) {
+    ) -> Vec<Arc<PooledTransaction>> {
         let mut used = Vec::new();
         for (address, account) in changed {
             let account = account.unwrap_or_default();
             self.change(address, |sender| sender.set_account(account, &mut used));
         }
-        used.iter().for_each(|entry| self.forget(&entry.transaction));
+        used.iter().for_each(|entry| self.forget(entry, Exit::NonceUsed));
         if self.head != *head {
             self.head = *head;
             let demands = self.demands();
             self.ready = self.senders.values().filter(|sender| is_ready(sender, &demands)).count();
             self.victims.clear();
         }
+        used.into_iter().map(|entry| entry.transaction).collect()
     }
 
     /// What the next block demands.
@@ -296,33 +341,40 @@ impl Pool {
 
     /// Removes a transaction. Later ones of its sender are queued until another one has its nonce.
     pub fn remove(&mut self, hash: &B256) -> Option<Arc<PooledTransaction>> {
-        let transaction = Arc::clone(self.hashes.get(hash)?);
-        self.change(transaction.sender(), |sender| sender.remove(transaction.nonce()));
-        self.forget(&transaction);
-        Some(transaction)
+        self.remove_for(hash, Exit::Dropped).map(|entry| entry.transaction)
     }
 
-    /// The transactions that have waited too long for a nonce or for funds.
-    pub fn expired(&self, now: Instant) -> Vec<B256> {
-        if self.pending == self.hashes.len() {
-            return Vec::new();
-        }
-        let waited = |entry: &&Entry| now.saturating_duration_since(entry.transaction.received);
-        let expired = self.senders.values().flat_map(Sender::queued);
-        let expired = expired.filter(|entry| waited(entry) > self.limits.queue_time);
-        expired.map(|entry| *entry.transaction.hash()).collect()
+    fn remove_for(&mut self, hash: &B256, exit: Exit) -> Option<Entry> {
+        let transaction = self.hashes.get(hash)?;
+        let nonce = transaction.nonce();
+        let entry = self.change(transaction.sender(), |sender| sender.remove(nonce))?;
+        self.forget(&entry, exit);
+        Some(entry)
     }
 
     /// Removes all transactions.
     pub fn clear(&mut self) {
-        *self = Self { head: self.head, policy: self.policy, ..Self::new(self.limits.clone()) };
+        for transaction in self.transactions() {
+            self.remove(transaction.hash());
+        }
     }
 
-    /// All transactions, those of each sender in order of their nonces.
+    /// All transactions, the oldest first.
     pub fn transactions(&self) -> Vec<Arc<PooledTransaction>> {
-        let mut all: Vec<_> = self.hashes.values().map(Arc::clone).collect();
-        all.sort_unstable_by_key(|transaction| (transaction.sender(), transaction.nonce()));
-        all
+        self.arrived.values().cloned().collect()
+    }
+
+    /// The transactions after the one with this place in the order of arrival, each with its place. The first place is 1.
+    pub fn arrived_after(
+        &self,
+        place: u64,
+    ) -> impl Iterator<Item = (u64, &Arc<PooledTransaction>)> {
+        self.arrived.range(place + 1..).map(|(place, transaction)| (*place, transaction))
+    }
+
+    /// The transaction with this place in the order of arrival, if it still waits.
+    pub fn arrived_at(&self, place: u64) -> Option<&Arc<PooledTransaction>> {
+        self.arrived.get(&place)
     }
 
     /// The transaction with this hash.
@@ -360,21 +412,35 @@ impl Pool {
         let transaction = &entry.transaction;
         let address = transaction.sender();
         self.hashes.insert(*transaction.hash(), Arc::clone(transaction));
+        self.arrived.insert(entry.arrival, Arc::clone(transaction));
+        if transaction.sidecar().is_some() {
+            self.with_blobs.insert(entry.arrival, Arc::clone(transaction));
+        }
         self.bytes += transaction.encoded_len();
         self.blob_bytes += transaction.sidecar_len();
         self.count_authorities(transaction);
+        self.record(|| Change::Added(Arc::clone(transaction)));
         self.senders.entry(address).or_insert_with(|| Sender::new(account, self.policy.is_none()));
         let replaced = self.change(address, |sender| sender.insert(entry));
-        replaced.iter().for_each(|entry| self.forget(&entry.transaction));
+        replaced.iter().for_each(|entry| self.forget(entry, Exit::Dropped));
         replaced
     }
 
-    /// Subtracts a transaction from the totals, after it has left its sender.
-    fn forget(&mut self, transaction: &PooledTransaction) {
+    /// Subtracts an entry from the totals, after it has left its sender.
+    fn forget(&mut self, Entry { transaction, arrival }: &Entry, exit: Exit) {
         self.hashes.remove(transaction.hash());
+        self.arrived.remove(arrival);
+        self.with_blobs.remove(arrival);
         self.bytes -= transaction.encoded_len();
         self.blob_bytes -= transaction.sidecar_len();
         self.discount_authorities(transaction);
+        self.record(|| Change::Left(Arc::clone(transaction), exit));
+    }
+
+    fn record(&mut self, change: impl FnOnce() -> Change) {
+        if let Some(changes) = &mut self.changes {
+            changes.push(change());
+        }
     }
 
     /// Changes a sender, if the pool knows it, and updates the counts of the pool.

@@ -55,7 +55,7 @@ impl Rules {
 
     /// These rules, but blobs may have the proofs of any fork.
     #[must_use]
-    pub fn with_any_sidecar(self) -> Self {
+    pub(crate) fn with_any_sidecar(self) -> Self {
         Self { takes_any_sidecar: true, ..self }
     }
 

@@ -1,6 +1,6 @@
 //! Transactions that have passed all checks that need no state.
 
-use std::time::Instant;
+use std::time::SystemTime;
 
 use alloy_consensus::{
     Signed, Transaction as _, TxEip4844Variant, TxEip4844WithSidecar, TxEnvelope,
@@ -33,7 +33,8 @@ pub struct PooledTransaction {
     sidecar: Option<BlobTransactionSidecarVariant>,
     /// The accounts that the transaction delegates (EIP-7702).
     pub(super) authorities: Vec<Address>,
-    pub(super) received: Instant,
+    /// The first arrival at this node.
+    pub(crate) received: SystemTime,
     encoded_len: usize,
     max_cost: U256,
     bid: Bid,
@@ -143,8 +144,21 @@ impl PooledTransaction {
             return Err(PoolError::Size { max, found: encoded_len });
         }
         rules.check(&transaction)?;
+        Ok(Self::unchecked(transaction, encoded_len))
+    }
+
+    /// A transaction that a pool has accepted before, or that a valid block has contained. No rule is checked.
+    pub(crate) fn trusted(
+        transaction: Recovered<Transaction>,
+        sidecar: Option<BlobTransactionSidecarVariant>,
+    ) -> Self {
+        let encoded_len = Encoded(&transaction).encode_2718_len();
+        Self { sidecar, ..Self::unchecked(transaction, encoded_len) }
+    }
+
+    fn unchecked(transaction: Recovered<Transaction>, encoded_len: usize) -> Self {
         if let Some(deposit) = deposit_of(&transaction) {
-            return Ok(Self::deposit(deposit, encoded_len));
+            return Self::deposit(deposit, encoded_len);
         }
         let fee_cap = transaction.max_fee_per_gas();
         let bid = Bid {
@@ -153,17 +167,17 @@ impl PooledTransaction {
             blob_fee_cap: transaction.max_fee_per_blob_gas(),
             gas_limit: transaction.gas_limit(),
         };
-        Ok(Self {
+        Self {
             hash: *transaction.tx_hash(),
             sender: transaction.signer(),
             sidecar: None,
             authorities: authorities(&transaction),
-            received: Instant::now(),
+            received: SystemTime::now(),
             encoded_len,
             max_cost: max_cost(&transaction, &bid),
             bid,
             transaction,
-        })
+        }
     }
 
     fn deposit(deposit: TxDeposit, encoded_len: usize) -> Self {
@@ -176,7 +190,7 @@ impl PooledTransaction {
             sender: Address::from_word(hash),
             sidecar: None,
             authorities: Vec::new(),
-            received: Instant::now(),
+            received: SystemTime::now(),
             encoded_len,
             max_cost: U256::ZERO,
             bid: Bid { fee_cap: u128::MAX, tip_cap: 0, blob_fee_cap: None, gas_limit },
@@ -208,12 +222,6 @@ impl PooledTransaction {
     /// The blobs, with their commitments and proofs.
     pub const fn sidecar(&self) -> Option<&BlobTransactionSidecarVariant> {
         self.sidecar.as_ref()
-    }
-
-    /// This transaction with its blobs, which the caller has validated before.
-    #[must_use]
-    pub fn with_sidecar(self, sidecar: BlobTransactionSidecarVariant) -> Self {
-        Self { sidecar: Some(sidecar), ..self }
     }
 
     /// A copy whose blobs have cell proofs (EIP-7594). That takes a fraction of a second for each blob. `None` without
@@ -248,6 +256,11 @@ impl PooledTransaction {
     /// The length of the encoded sidecar, in bytes.
     pub fn sidecar_len(&self) -> usize {
         self.sidecar.as_ref().map_or(0, Encodable7594::encode_7594_len)
+    }
+
+    /// When the transaction has first arrived at this node.
+    pub const fn received(&self) -> SystemTime {
+        self.received
     }
 
     /// The most that the sender can lose: value and fees, in wei.

@@ -240,6 +240,18 @@ impl StorageError {
         }
     }
 
+    /// Whether a write has failed because the disk, a quota or a limit on files had no room.
+    pub fn is_lack_of_room(&self) -> bool {
+        use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+        match self {
+            Self::Io { source, .. } => {
+                matches!(source.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+            }
+            Self::Unwritten { source, .. } => source.is_lack_of_room(),
+            _ => false,
+        }
+    }
+
     pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
         move |source| Self::Io { path: path.to_owned(), source }
     }

@@ -11,7 +11,9 @@ pub(crate) const ROWS_PER_JOB: usize = if cfg!(test) { 3 } else { 1024 };
 
 /// `None` if the system refuses the threads.
 static POOL: LazyLock<Option<ThreadPool>> = LazyLock::new(|| {
-    ThreadPoolBuilder::new().thread_name(|index| format!("write-{index}")).build().ok()
+    // The program chooses the size of the global pool.
+    let pool = ThreadPoolBuilder::new().num_threads(rayon::current_num_threads());
+    pool.thread_name(|index| format!("write-{index}")).build().ok()
 });
 
 fn pool_for(rows: usize) -> Option<&'static ThreadPool> {

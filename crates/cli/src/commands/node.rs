@@ -27,7 +27,7 @@ use crate::shared::{
     genesis::ChainArg,
     options::{ConditionArgs, EngineArgs},
     remote::{self, args::Link},
-    serve::{avoid_huge_pages, serve},
+    serve::{avoid_huge_pages, bound_threads, serve},
 };
 pub(crate) use config::with_file;
 
@@ -177,6 +177,7 @@ impl NodeArgs {
             "a cluster member cannot give up blocks: remove --db.give-up-after"
         );
         let engine = self.engine.config(ConditionArgs::default());
+        bound_threads(&engine)?;
         let mut chain = Chain::in_database(
             self.database(&peers)?,
             engine,
@@ -252,15 +253,35 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     {
         preload_kzg_setup();
     }
-    serve(chain, config, announce)
+    let served = serve(chain, config, announce);
+    #[cfg(unix)]
+    if let Err(error) = &served
+        && let Some(warpline_node::service::ServiceError::RoomAgain) = error.downcast_ref()
+    {
+        tracing::info!("the disk has room again, so the node starts again");
+        return Err(start_again()).context(error.to_string());
+    }
+    served
 }
 
-/// Spares the first blob a wait of seconds. On Linux, this takes only idle time.
+/// Replaces the process by a new run of its command. It keeps its id, so a supervisor sees no exit. Returns only after
+/// a failure.
+#[cfg(unix)]
+fn start_again() -> std::io::Error {
+    use std::{env, os::unix::process::CommandExt as _, process::Command};
+    match env::current_exe() {
+        Ok(program) => Command::new(program).args(env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
+}
+
+/// Spares the first blob a wait of seconds. On Linux, blocks come first. But the priority is not the lowest,
+/// because a blob that arrives meanwhile waits for this thread.
 fn preload_kzg_setup() {
     // After a failure, the first blob loads the setup.
     let _ = std::thread::Builder::new().name("kzg".into()).spawn(|| {
         #[cfg(target_os = "linux")]
-        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19);
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 5);
         warpline_node::pool::preload_kzg_setup();
     });
 }

@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 
+use warpline_engine::EngineConfig;
 use warpline_node::{
     Chain,
     service::{self, Listening, ServiceConfig},
@@ -29,12 +30,10 @@ pub(crate) fn serve_beside(
 ) -> anyhow::Result<u8> {
     // A request's blobs pass through the stack in copies of 128 KiB, which can exceed the default 2 MiB.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if config.sequencer.as_ref().is_some_and(|it| it.dev.is_some()) {
-        // These threads wake each other for each request. A development node has few clients, and other threads
-        // execute their calls.
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        runtime.worker_threads(cores.div_ceil(4));
-    }
+    // These threads wake each other for each request. A development node has few clients, and other threads execute
+    // their calls.
+    let is_dev = config.sequencer.as_ref().is_some_and(|sequencer| sequencer.dev.is_some());
+    runtime.worker_threads(chain.engine().threads().div_ceil(if is_dev { 4 } else { 1 }));
     let runtime = runtime.thread_stack_size(8 << 20).enable_all().build()?;
     let served = runtime.block_on(async {
         // Listen before the servers start, so that no signal is missed.
@@ -47,6 +46,11 @@ pub(crate) fn serve_beside(
     // Do not wait for threads that still answer disconnected clients.
     runtime.shutdown_background();
     served.map(|()| SUCCESS)
+}
+
+/// Gives the process's shared pools of workers as many threads as the engine has. Call it before their first use.
+pub(crate) fn bound_threads(engine: &EngineConfig) -> anyhow::Result<()> {
+    Ok(rayon::ThreadPoolBuilder::new().num_threads(engine.threads).build_global()?)
 }
 
 /// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,

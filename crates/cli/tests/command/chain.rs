@@ -16,7 +16,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use warpline_chain::new_genesis::{self, GAS_LIMIT, PRESENT_FORK};
 use warpline_engine::{Budget, EngineConfig};
-use warpline_node::{BlockAttributes, Chain, ChainOptions, ChainSource, Publish, encode_block};
+use warpline_node::{BlockAttributes, Chain, ChainOptions, ChainSource, encode_block};
 use warpline_storage::Database;
 use warpline_testkit::{Key, harness::Process};
 
@@ -67,7 +67,7 @@ pub(crate) fn generated() -> TempDir {
         let timestamp = 12 * (parent + 1);
         let attributes = BlockAttributes { timestamp, gas_limit: GAS_LIMIT, ..Default::default() };
         let calls = (0..4).map(|index| call(4 * parent + index)).collect();
-        let new = chain.build(attributes, calls, Budget::default(), Publish::Always).unwrap();
+        let new = chain.build(attributes, calls, Budget::default()).unwrap();
         assert!(new.skipped.is_empty(), "{:?}", new.skipped);
         blocks.extend(encode_block(&new.block));
     }

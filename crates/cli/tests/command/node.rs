@@ -20,8 +20,13 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node on the database in `data`. Its standard input is a pipe, for `--import -`.
     pub(crate) fn start(data: &Path, arguments: &[&str]) -> Self {
+        Self::start_with(Command::new(crate::program()), data, arguments)
+    }
+
+    /// As [`start`](Self::start). `program` must pass its further arguments to `warpline`.
+    pub(crate) fn start_with(mut program: Command, data: &Path, arguments: &[&str]) -> Self {
         let mut child = Process::spawn(
-            Command::new(crate::program())
+            program
                 .args(["node", "--http", "--http.port", "0", "--datadir"])
                 .arg(data)
                 .args(arguments)

@@ -1,7 +1,11 @@
 //! A sequencer and its followers over time: restarts, damage, expiry, and a way back.
 #![cfg(all(unix, feature = "rpc"))]
 
+#[cfg(target_os = "linux")]
+mod full_disk;
+mod policy;
 mod quarantine;
+mod replicas;
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, process::Command};
 
@@ -44,6 +48,14 @@ impl World {
 
     fn path(&self) -> &Path {
         self.0.path()
+    }
+
+    /// Sets a member of `config` in the genesis file.
+    fn set_config(&self, name: &str, value: Value) {
+        let path = self.path().join("genesis.json");
+        let mut genesis = read_json(&path);
+        genesis["config"][name] = value;
+        fs::write(path, genesis.to_string()).unwrap();
     }
 
     fn start(&self, name: &str, options: &str) -> Watched {
@@ -105,8 +117,6 @@ fn a_payroll_survives_a_killed_sequencer() {
         .for_each(|nonce| assert_eq!(sequencer.send(nonce)["result"], json!(payment(nonce).hash)));
     drop(sequencer);
     drop(world.start("primary", "--mine 60m --txpool.max-count 10"));
-    fs::rename(world.path().join("primary/mempool.old"), world.path().join("primary/mempool"))
-        .unwrap();
     world.start("primary", "--mine auto").receipt(499);
     let limited = world.start("primary", "--mine 60m --txpool.max-account-slots 1");
     assert!(limited.send(500)["result"].is_string());
@@ -166,9 +176,7 @@ fn blocks_from_the_future_are_not_followed_and_can_be_removed() {
             .unwrap();
     let (timestamp, gas_limit) = (block.header.timestamp, block.header.gas_limit);
     let attributes = warpline_node::BlockAttributes { timestamp, gas_limit, ..Default::default() };
-    chain
-        .build(attributes, Vec::new(), Default::default(), warpline_node::Publish::Always)
-        .unwrap();
+    chain.build(attributes, Vec::new(), Default::default()).unwrap();
     drop(chain);
 
     let sequencer = world.start("primary", "--mine 10ms");

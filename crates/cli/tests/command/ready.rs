@@ -40,6 +40,14 @@ impl Watched {
         })
     }
 
+    /// Waits until `/metrics` has this text.
+    pub(crate) fn await_metric(&self, text: &str) {
+        retry(|| match page(&self.metrics, "/metrics") {
+            metrics if metrics.contains(text) => Ok(()),
+            metrics => Err(metrics),
+        });
+    }
+
     pub(crate) fn await_ready(&self) {
         self.await_state(200, "ready: head", false);
     }

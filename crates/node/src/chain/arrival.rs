@@ -1,6 +1,7 @@
 //! A block to import whose senders may not be recovered yet. Recovery then overlaps with execution.
 
 use alloy_eip7928::BlockAccessList;
+use alloy_primitives::{Bytes, keccak256};
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, pipeline};
@@ -40,6 +41,15 @@ impl Arrival {
             has_body_roots: false,
             access_list: None,
         }
+    }
+
+    /// Adds an encoded access list if it is the one that the header names. With another list, the execution would
+    /// refuse a valid block.
+    pub(crate) fn with_access_list(mut self, rlp: Option<&Bytes>) -> Self {
+        let named = self.block().header.block_access_list_hash;
+        let own = rlp.filter(|rlp| named.is_some_and(|hash| hash == keccak256(rlp)));
+        self.access_list = own.and_then(|rlp| alloy_rlp::decode_exact(rlp).ok());
+        self
     }
 
     pub(crate) const fn block(&self) -> &RecoveredBlock {

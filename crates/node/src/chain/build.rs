@@ -1,39 +1,34 @@
-//! Builds new blocks on the head.
+//! The one builder of [sealed blocks](super::sealed).
 //!
-//! The engine executes a block while it chooses its transactions. So a new block becomes part of
-//! the chain without a second execution.
-//!
-//! To seal a block is to complete its header after the execution. On a Bitcoin sidechain, a block starts with the
+//! The engine executes a block while it chooses its transactions. On a Bitcoin sidechain, a block starts with the
 //! [forced withdrawals](warpline_chain::Forced).
 
 use std::sync::Arc;
 
 use alloy_consensus::{
-    Header, Transaction as _, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH,
-    proofs::calculate_withdrawals_root, transaction::Recovered,
+    Header, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH, proofs::calculate_withdrawals_root,
+    transaction::Recovered,
 };
 use alloy_eip7928::{
     BlockAccessListGasError, ITEM_COST, compute_block_access_list_hash, total_bal_items,
 };
-use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
-use alloy_primitives::{Address, B256, Bloom, Bytes, U256};
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::{Address, B256, Bloom, Bytes};
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN};
 use warpline_engine::{
-    Budget, BuildEnd, BuiltBlock, Cancellation, Engine, ExecuteOptions, ExecutionError, Skipped,
+    Budget, BuildEnd, BuiltBlock, Cancellation, Engine, ExecuteOptions, ExecutionError,
 };
 use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainView, ExpectedReads, background,
-    branch::Branch,
+    Chain, ExpectedReads, NewBlock, SealedBlock, background,
     execute::Executed,
     metrics::{self, Phase, timed},
     read_pool::{ReadPool, State},
     recent::RecentBlock,
-    tries::WarmTrie,
 };
 use crate::rollup;
 
@@ -58,70 +53,44 @@ pub struct BlockAttributes {
     pub withdrawals: Vec<Withdrawal>,
     /// Up to 32 bytes of any content.
     pub extra_data: Bytes,
+    /// The slot number (EIP-7843), if a consensus client has chosen one.
+    pub slot: Option<u64>,
 }
 
-/// Attributes, and the slot number if a consensus client has chosen one (EIP-7843).
-pub(crate) type AttributesWithSlot = (BlockAttributes, Option<u64>);
-
-/// What ends a build. A cancelled build fails, so that it spends no time on a state root.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct BuildLimits<'c> {
-    pub(crate) budget: Budget,
-    pub(crate) cancellation: Option<&'c Cancellation>,
-}
-
-impl From<Budget> for BuildLimits<'_> {
-    fn from(budget: Budget) -> Self {
-        Self { budget, cancellation: None }
-    }
-}
-
-/// A new block.
+/// What the builder makes a block from.
 #[derive(Debug)]
-pub struct NewBlock {
-    /// The block, with the senders of its transactions.
-    pub block: Arc<RecoveredBlock>,
-    /// The receipts, in block order.
-    pub receipts: Arc<Vec<Receipt>>,
-    /// The execution-layer requests (EIP-7685); empty before Prague.
-    pub requests: Requests,
-    /// The candidates that are not part of the block, with the reasons.
-    pub skipped: Vec<Skipped>,
+pub(crate) struct BlockOrder<'c> {
+    pub(crate) attributes: BlockAttributes,
+    /// The block contains those that are valid in this order, and that fit into the budget.
+    pub(crate) candidates: Vec<Recovered<Transaction>>,
+    pub(crate) budget: Budget,
+    /// A cancelled build fails, so that it spends no time on a state root.
+    pub(crate) cancellation: Option<&'c Cancellation>,
+    pub(crate) destiny: Destiny,
 }
 
-impl NewBlock {
-    /// The tips that the fee recipient earns, in wei.
-    pub(crate) fn tips(&self) -> U256 {
-        let base_fee = self.block.header.base_fee_per_gas.unwrap_or_default();
-        let (mut tips, mut gas_before) = (U256::ZERO, 0);
-        for (transaction, receipt) in self.block.transactions.iter().zip(self.receipts.iter()) {
-            let gas_used = receipt.cumulative_gas_used() - gas_before;
-            gas_before = receipt.cumulative_gas_used();
-            let tip = transaction.effective_tip_per_gas(base_fee).unwrap_or_default();
-            tips += U256::from(gas_used) * U256::from(tip);
+/// What will probably become of a sealed block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destiny {
+    /// The chain [adopts](Chain::adopt) it at once, so it may use up the trie of its parent.
+    Head,
+    /// As `Head`, if it has transactions.
+    HeadUnlessEmpty,
+    /// Others decide on it.
+    Proposal,
+    /// It only shows clients the pending block. It has neither forced withdrawals nor a signature.
+    Preview,
+}
+
+impl Destiny {
+    /// Whether a block with this number of transactions becomes the head at once.
+    pub(crate) const fn is_head(self, transactions: usize) -> bool {
+        match self {
+            Self::Head => true,
+            Self::HeadUnlessEmpty => transactions > 0,
+            Self::Proposal | Self::Preview => false,
         }
-        tips
     }
-
-    /// Whether the block is empty although there were candidates, and a later block may contain all
-    /// of them.
-    pub fn has_only_temporary_skips(&self) -> bool {
-        self.block.transactions.is_empty()
-            && !self.skipped.is_empty()
-            && self.skipped.iter().all(|skipped| skipped.reason.is_temporary())
-    }
-}
-
-/// A complete block that is not part of the chain yet.
-pub(super) struct Sealed {
-    pub(super) block: RecoveredBlock,
-    pub(super) executed: Executed,
-    /// The trie after the block.
-    pub(super) trie: WarmTrie,
-    /// Whether the block is to become the head.
-    is_published: bool,
-    pub(super) requests: Requests,
-    pub(super) skipped: Vec<Skipped>,
 }
 
 /// Why a block cannot be built.
@@ -141,20 +110,9 @@ pub enum BuildError {
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// What to do with a new block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Publish {
-    /// The block becomes the head.
-    Always,
-    /// The block becomes the head if it has transactions.
-    UnlessEmpty,
-    /// The chain does not change.
-    Never,
-}
-
 impl Chain {
-    /// Builds a child of the head from `candidates`. It contains those that are valid in this order
-    /// and fit into `budget`.
+    /// Builds a child of the head from `candidates`, and makes it the head. It contains those that are valid in this
+    /// order and fit into `budget`.
     ///
     /// # Errors
     /// The chain does not change if the block cannot be built.
@@ -163,88 +121,44 @@ impl Chain {
         attributes: BlockAttributes,
         candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
-        publish: Publish,
     ) -> Result<NewBlock, BuildError> {
-        let Sealed { block, executed, trie, is_published, requests, skipped } =
-            self.seal_next((attributes, None), candidates, budget.into(), publish)?;
-        if !is_published {
-            let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
-            return Ok(NewBlock { block, receipts, requests, skipped });
+        let order = BlockOrder {
+            attributes,
+            candidates,
+            budget,
+            cancellation: None,
+            destiny: Destiny::Head,
+        };
+        let sealed = self.seal(order)?;
+        Ok(self.adopt(sealed)?)
+    }
+
+    /// Builds a child of the head. The chain does not change.
+    pub(crate) fn seal(&mut self, order: BlockOrder<'_>) -> Result<SealedBlock, BuildError> {
+        let BlockOrder { mut attributes, mut candidates, mut budget, cancellation, destiny } =
+            order;
+        self.refresh();
+        let mut forced_count = 0;
+        if destiny != Destiny::Preview {
+            self.prepare_attributes(&mut attributes)?;
+            forced_count = self.prepend_forced(&attributes, &mut candidates)?;
         }
-        let block = Arc::new(RecentBlock::new(block, executed, &self.view));
-        let contents = Arc::clone(&block.contents);
-        self.tries.get_mut().keep(block.hash(), trie);
-        self.extend(&Branch { ancestor: block.number() - 1, blocks: vec![block] }, None)?;
-        let (block, receipts) = (Arc::clone(&contents.block), Arc::clone(&contents.receipts));
-        Ok(NewBlock { block, receipts, requests, skipped })
-    }
-
-    /// Builds a block like [`build`](Self::build), and returns the chain as it would be with this
-    /// block. The chain itself does not change.
-    ///
-    /// # Errors
-    /// Fails if the block cannot be built.
-    pub fn preview(
-        &mut self,
-        attributes: BlockAttributes,
-        candidates: Vec<Recovered<Transaction>>,
-        budget: Budget,
-    ) -> Result<Arc<ChainView>, BuildError> {
-        let Sealed { block, executed, .. } =
-            self.seal_unsigned((attributes, None), candidates, budget.into(), Publish::Never)?;
-        let block = Arc::new(RecentBlock::new(block, executed, &self.view));
-        Ok(self.view.on_branch(self.head().header.number, &[block])?)
-    }
-
-    /// Builds a block like [`build`](Self::build) without keeping it. Also returns the RLP of its
-    /// access list.
-    pub(crate) fn dry_run(
-        &mut self,
-        attributes: AttributesWithSlot,
-        candidates: Vec<Recovered<Transaction>>,
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        let Sealed { block, executed, requests, skipped, .. } =
-            self.seal_next(attributes, candidates, BuildLimits::default(), Publish::Never)?;
-        let access_list = executed.access_list.map(|list| alloy_rlp::encode(list).into());
-        let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
-        Ok((NewBlock { block, receipts, requests, skipped }, access_list))
-    }
-
-    /// Builds a block that other nodes accept. On a sidechain, it has the forced withdrawals and
-    /// the sequencer's signature.
-    pub(super) fn seal_next(
-        &mut self,
-        (mut attributes, slot): AttributesWithSlot,
-        mut candidates: Vec<Recovered<Transaction>>,
-        limits: BuildLimits<'_>,
-        publish: Publish,
-    ) -> Result<Sealed, BuildError> {
-        self.prepare_attributes(&mut attributes)?;
-        let forced_count = self.prepend_forced(&attributes, &mut candidates)?;
-        let mut sealed = self.seal_unsigned((attributes, slot), candidates, limits, publish)?;
-        // The indices must refer to the caller's list, which lacks the forced withdrawals.
-        sealed.skipped.retain(|it| it.index >= forced_count);
-        sealed.skipped.iter_mut().for_each(|it| it.index -= forced_count);
-        self.sign(&mut sealed.block)?;
-        Ok(sealed)
-    }
-
-    fn seal_unsigned(
-        &mut self,
-        attributes: AttributesWithSlot,
-        candidates: Vec<Recovered<Transaction>>,
-        mut limits: BuildLimits<'_>,
-        publish: Publish,
-    ) -> Result<Sealed, BuildError> {
+        if forced_count > 0 {
+            // A time limit must not leave out a forced withdrawal, which may be at its deadline.
+            budget.soft_deadline = None;
+        }
         let parent = self.view.head().clone();
         let rules = self.rules_after(&parent);
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
-        limits.budget.bytes = limits.budget.bytes.min(max_bytes(&draft));
-        let built = self.execute_within_list_limit(&rules, &mut draft, limits);
-        let BuiltBlock { included, skipped, mut output, end } = built?;
+        budget.bytes = budget.bytes.min(max_bytes(&draft));
+        let BuiltBlock { included, mut skipped, mut output, end } =
+            self.execute_within_list_limit(&rules, &mut draft, budget, cancellation)?;
         if end == BuildEnd::Cancelled {
             return Err(BuildError::Failed(ExecutionError::<StorageError>::Cancelled.into()));
         }
+        // The indices must refer to the caller's list, which lacks the forced withdrawals.
+        skipped.retain(|skipped| skipped.index >= forced_count);
+        skipped.iter_mut().for_each(|skipped| skipped.index -= forced_count);
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
             state.append(output.state);
@@ -252,21 +166,19 @@ impl Chain {
         }
         self.apply_peg_changes(&draft, &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
-        let WarmTrie { mut trie, base } = self.tries.get_mut().after(&self.view, false)?;
-        let parent_trie = match publish {
-            Publish::Never => Some(trie.clone()),
-            Publish::UnlessEmpty if included.is_empty() => Some(trie.clone()),
-            Publish::UnlessEmpty | Publish::Always => None,
-        };
-        let block = retain_included(draft, &included);
+        let parent_stays = !destiny.is_head(included.len());
+        let mut trie = self.tries.get_mut().after(&self.view, parent_stays)?;
         let requests = output.requests.clone();
-        let (block, executed) = seal(&parent, block, output, &mut trie, &self.read_pool)?;
-        let is_published = parent_trie.is_none();
-        if let Some(trie) = parent_trie {
-            self.tries.get_mut().keep(parent.hash, WarmTrie { trie, base });
+        let block = retain_included(draft, &included);
+        let (mut block, executed) =
+            complete(&parent, block, output, &mut trie.trie, &self.read_pool)?;
+        if destiny != Destiny::Preview {
+            self.sign(&mut block)?;
         }
-        let trie = WarmTrie { trie, base };
-        Ok(Sealed { block, executed, trie, is_published, requests, skipped })
+        let executed = Arc::new(RecentBlock::new(block, executed, &self.view));
+        let block = Arc::clone(&executed.contents.block);
+        let receipts = Arc::clone(&executed.contents.receipts);
+        Ok(SealedBlock { new: NewBlock { block, receipts, requests, skipped }, executed, trie })
     }
 
     /// Executes the candidates with less and less gas, until the access list has an allowed size (EIP-7928). The items of
@@ -275,11 +187,12 @@ impl Chain {
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
-        mut limits: BuildLimits<'_>,
+        mut budget: Budget,
+        cancellation: Option<&Cancellation>,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let gas_limit = draft.header.gas_limit;
         loop {
-            let built = self.execute_draft(rules, draft, limits)?;
+            let built = self.execute_draft(rules, draft, budget, cancellation)?;
             let items = built.output.access_list.as_deref().map_or(0, total_bal_items);
             // No other node validates the blocks of a development node.
             if items <= gas_limit / ITEM_COST as u64 || rules.dev_rules().is_some() {
@@ -291,8 +204,9 @@ impl Chain {
                 ));
             }
             draft.transactions.truncate(built.considered());
-            let budget = &mut limits.budget;
-            (budget.gas, budget.deadline) = (budget.gas.min(built.output.gas_used) / 4 * 3, None);
+            budget.gas = budget.gas.min(built.output.gas_used) / 4 * 3;
+            budget.deadline = None;
+            budget.soft_deadline = None;
         }
     }
 
@@ -301,7 +215,8 @@ impl Chain {
         &self,
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
-        BuildLimits { budget, cancellation }: BuildLimits<'_>,
+        budget: Budget,
+        cancellation: Option<&Cancellation>,
     ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let state = self.view.state().expecting(|| ExpectedReads::block(draft, rules));
         let attempt = |engine: &Engine, state: &State<'_>| {
@@ -309,7 +224,7 @@ impl Chain {
             options.cancellation = cancellation;
             rollup::build(engine, draft, &state, budget, options)
         };
-        let reads = self.read_pool.watch().before(budget.deadline);
+        let reads = self.read_pool.watch().before(budget.deadline.or(budget.soft_deadline));
         let built = timed(Phase::Execute, || reads.execute(rules, &state, attempt));
         built.map_err(|error| match error {
             ExecutionError::StateRead(error) => BuildError::Storage(error),
@@ -322,14 +237,14 @@ impl Chain {
 pub(super) fn draft(
     rules: &ChainSpec,
     parent: &StoredHeader,
-    (attributes, slot): AttributesWithSlot,
+    attributes: BlockAttributes,
     candidates: Vec<Recovered<Transaction>>,
 ) -> Result<RecoveredBlock, BuildError> {
     let number = parent.header.number + 1;
     if !rules.is_merged(number) && rules.dev_rules().is_none() {
         return Err(BuildError::ProofOfWork);
     }
-    let BlockAttributes { timestamp, beneficiary, gas_limit, prev_randao, .. } = attributes;
+    let BlockAttributes { timestamp, beneficiary, gas_limit, prev_randao, slot, .. } = attributes;
     let has_withdrawals = rules.is_shanghai_active_at_timestamp(timestamp);
     let withdrawals = has_withdrawals.then_some(attributes.withdrawals);
     let has_beacon_root = rules.is_cancun_active_at_timestamp(timestamp);
@@ -397,7 +312,7 @@ fn retain_included(mut draft: RecoveredBlock, included: &[usize]) -> RecoveredBl
 
 /// Completes the header of an executed block, and applies its changes to `trie`. After an error, `trie` is
 /// useless.
-fn seal(
+fn complete(
     parent: &StoredHeader,
     mut block: RecoveredBlock,
     output: BlockOutput,

@@ -55,7 +55,7 @@ impl Chain {
                 self.step_back_towards(ancestor, finals)?;
             }
             let old = self.reorganise(&branch, finals)?;
-            self.adopt(&old, &branch.blocks)?;
+            self.note_head(&old, &branch.blocks)?;
             Imported::Reorganised { ancestor, removed }
         };
         finals.map(|finals| self.show_finality(finals)).transpose()?;
@@ -75,7 +75,7 @@ impl Chain {
         {
             let step = Branch { ancestor: head - MAX_DISTANCE / 4, blocks: Vec::new() };
             let removed = self.reorganise(&step, finals)?;
-            self.adopt(&removed, &[])?;
+            self.note_head(&removed, &[])?;
         }
         Ok(())
     }
@@ -112,7 +112,7 @@ impl Chain {
             // Readers must see no head that the consensus client has not chosen.
             self.writer.wait_for_room()?;
             self.view = self.writer.replace(branch.ancestor, &[], &branch.blocks)?;
-            return self.adopt(&[], &branch.blocks);
+            return self.note_head(&[], &branch.blocks);
         }
         for block in &branch.blocks {
             // Recovery executes logged blocks again, which cannot reproduce edits. So a block with
@@ -122,7 +122,7 @@ impl Chain {
             if !mem::take(&mut self.edited).is_empty() && self.writer.has_log() {
                 self.finish()?;
             }
-            self.adopt(&[], std::slice::from_ref(block))?;
+            self.note_head(&[], std::slice::from_ref(block))?;
         }
         Ok(())
     }
@@ -172,7 +172,7 @@ impl Chain {
     }
 
     /// Updates the peg's record and announces the new head, which readers already see.
-    fn adopt(
+    fn note_head(
         &mut self,
         removed: &[Arc<RecentBlock>],
         added: &[Arc<RecentBlock>],

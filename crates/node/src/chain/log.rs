@@ -1,4 +1,4 @@
-//! Files of checksummed, versioned records, such as the certificates and the mempool journal.
+//! Files of checksummed, versioned records, such as the certificates.
 //!
 //! ```text
 //! record   a frame with the payload
@@ -43,7 +43,7 @@ impl UnknownRecord {
 }
 
 /// Frames `content` as a record.
-pub(crate) fn encode_record(content: &impl Encodable) -> Vec<u8> {
+pub(super) fn encode_record(content: &impl Encodable) -> Vec<u8> {
     let mut payload = alloy_rlp::encode(content);
     VERSION.encode(&mut payload);
     frame::plain(&payload)
@@ -83,29 +83,6 @@ pub(super) fn read_record<T: Decodable>(path: &Path) -> Result<Option<T>, Storag
     };
     let unknown = |error: UnknownRecord| error.in_file(path);
     content(path, payload).map(Some).map_err(unknown)
-}
-
-/// As [`read_record`], for the intact records of a file with any number of them.
-pub(crate) fn read_records<T: Decodable>(path: &Path) -> Result<Vec<T>, StorageError> {
-    let failed = |source| StorageError::Io { path: path.to_owned(), source };
-    let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        read => read.map_err(failed)?,
-    };
-    let (mut records, mut rest, mut skipped) = (Vec::new(), &bytes[..], 0);
-    while !rest.is_empty() {
-        let Some((payload, after)) = unframe(rest) else {
-            (rest, skipped) = (&rest[1..], skipped + 1);
-            continue;
-        };
-        let unknown = |error: UnknownRecord| error.in_file(path);
-        records.push(content(path, payload).map_err(unknown)?);
-        rest = after;
-    }
-    if skipped > 0 {
-        tracing::error!(file = %path.display(), bytes = skipped, "damaged records are left out");
-    }
-    Ok(records)
 }
 
 /// Encodes a block as RLP.

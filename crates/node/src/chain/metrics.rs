@@ -2,7 +2,10 @@
 //!
 //! The `PEG_` metrics describe the two-way peg of a Bitcoin sidechain.
 
-use std::time::Instant;
+use std::{
+    sync::Arc,
+    time::{Instant, SystemTime},
+};
 
 use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -15,7 +18,7 @@ use super::{ChainReader, ImportError, Imported};
 use crate::{
     knowledge::Stage,
     peg::{Guard, Refusal},
-    pool::Pool,
+    pool::{Pool, PooledTransaction},
 };
 
 const HEAD: &str = "warpline_head_block";
@@ -29,6 +32,9 @@ const STAGE: &str = "warpline_sync_stage";
 const FIRST_BLOCK: &str = "warpline_first_block";
 const POOLED: &str = "warpline_txpool_transactions";
 const POOL_FULLNESS: &str = "warpline_txpool_fullness";
+const INCLUSION_SECONDS: &str = "warpline_txpool_inclusion_seconds";
+const BASE_FEE: &str = "warpline_base_fee_wei";
+const LAG: &str = "warpline_sync_lag_blocks";
 const BLOCKS: &str = "warpline_blocks_total";
 const GAS: &str = "warpline_gas_total";
 const TRANSACTIONS: &str = "warpline_transactions_total";
@@ -67,6 +73,13 @@ pub(crate) fn describe() {
     );
     describe_gauge!(POOLED, "transactions in the mempool, by state");
     describe_gauge!(POOL_FULLNESS, "largest used share of a limit of the mempool, from 0 to 1");
+    describe_histogram!(
+        INCLUSION_SECONDS,
+        Unit::Seconds,
+        "time from a transaction's arrival in the mempool to its block"
+    );
+    describe_gauge!(BASE_FEE, "base fee of the newest block, in wei per gas");
+    describe_gauge!(LAG, "blocks that other nodes are known to have, and that this one lacks");
     describe_counter!(BLOCKS, "imported blocks, by outcome");
     describe_counter!(GAS, "gas used by executed blocks");
     describe_counter!(TRANSACTIONS, "transactions of executed blocks");
@@ -104,7 +117,11 @@ pub(crate) fn describe() {
 
 /// Records the gauges that change without a new block. `now` is Unix time in seconds.
 pub(crate) fn node(reader: &ChainReader, now: u64) {
-    gauge!(HEAD_AGE).set(now as f64 - reader.view().head().header.timestamp as f64);
+    let view = reader.view();
+    let head = &view.head().header;
+    gauge!(HEAD_AGE).set(now as f64 - head.timestamp as f64);
+    gauge!(BASE_FEE).set(head.base_fee_per_gas.unwrap_or_default() as f64);
+    gauge!(LAG).set(reader.health().lag(head.number) as f64);
     gauge!(IS_DAMAGED).set(u8::from(reader.database().fault().is_some_and(|it| it.is_damage())));
     let known = reader.knowledge();
     gauge!(FIRST_BLOCK).set(*known.blocks.start() as f64);
@@ -126,6 +143,15 @@ pub(crate) fn pool(pool: &Pool) {
     gauge!(POOLED, "state" => "pending").set(pending as f64);
     gauge!(POOLED, "state" => "queued").set(queued as f64);
     gauge!(POOL_FULLNESS).set(pool.fullness());
+}
+
+/// Records how long these transactions have waited for a block that has used their nonces.
+pub(crate) fn included(transactions: &[Arc<PooledTransaction>]) {
+    let histogram = histogram!(INCLUSION_SECONDS);
+    let now = SystemTime::now();
+    for transaction in transactions {
+        histogram.record(now.duration_since(transaction.received()).unwrap_or_default());
+    }
 }
 
 pub(crate) fn peg(guard: &Guard, has_anchor: bool) {

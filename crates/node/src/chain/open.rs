@@ -2,10 +2,10 @@
 
 use std::{path::Path, sync::Arc};
 
+use alloy_consensus::Header;
 use alloy_primitives::B256;
 use warpline_chain::{
-    ChainConfig, ChainSpec, Ethash, EthereumHardfork, ForkCondition, Genesis, GenesisError,
-    KeptRules,
+    ChainConfig, Ethash, EthereumHardfork, ForkCondition, Genesis, GenesisError, KeptRules,
 };
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError, Strategy};
 use warpline_primitives::StateDiff;
@@ -13,7 +13,7 @@ use warpline_storage::{Database, DatabaseOptions, Durability, GenesisBlock, Stor
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainOptions, ImportError,
+    Chain, ChainOptions, ChainView, ImportError,
     fork::{Fork, UpstreamState},
     logs::Logs,
     writer::Writer,
@@ -58,13 +58,28 @@ pub enum OpenError {
     /// A fork changed that is active at the head, or would be.
     #[error(
         "{fork:?} starts at a different block, but the database has blocks up to {head}: {}",
-        ADVICE
+        rewind_advice(*.last_common)
     )]
     ForkChanged {
         /// The changed fork.
         fork: EthereumHardfork,
         /// Number of the head.
         head: u64,
+        /// The last block that has the same rules in both files.
+        last_common: u64,
+    },
+    /// The rules for the base fee changed at a time that the chain has passed.
+    #[error(
+        "`baseFeeSchedule` has changed from time {time} on, but the database has blocks up to {head}: {}",
+        rewind_advice(*.last_common)
+    )]
+    BaseFeeChanged {
+        /// The first time with other rules, in Unix seconds.
+        time: u64,
+        /// Number of the head.
+        head: u64,
+        /// The last block that has the same rules in both files.
+        last_common: u64,
     },
     /// The threads of the engine cannot be started.
     #[error(transparent)]
@@ -73,6 +88,45 @@ pub enum OpenError {
 
 /// What to do if the rules for existing blocks have changed.
 const ADVICE: &str = "undo the change, or import the chain again";
+
+fn rewind_advice(last_common: u64) -> String {
+    format!(
+        "undo the change. If this node has missed a fork of the others, run `warpline db rewind {last_common}` first"
+    )
+}
+
+/// The last block of `view` before either of two activations.
+fn last_before(view: &ChainView, activations: [ForkCondition; 2]) -> Result<u64, StorageError> {
+    view.last_block_where(|header| !activations.iter().any(|fork| is_active(*fork, header)))
+}
+
+fn is_active(fork: ForkCondition, header: &Header) -> bool {
+    match fork {
+        // Blocks after the merge have no difficulty.
+        ForkCondition::TTD { .. } => header.difficulty.is_zero(),
+        other => other.active_at_timestamp_or_number(header.timestamp, header.number),
+    }
+}
+
+impl ChainView {
+    /// The last block whose header is `early`, which must hold for all blocks before such a block too. Block 0 and
+    /// expired blocks count as early.
+    pub(crate) fn last_block_where(
+        &self,
+        is_early: impl Fn(&Header) -> bool,
+    ) -> Result<u64, StorageError> {
+        let mut early = self.complete_from().saturating_sub(1);
+        let mut late = self.head().header.number + 1;
+        while early + 1 < late {
+            let middle = u64::midpoint(early, late);
+            match self.header(middle)? {
+                Some(stored) if !is_early(&stored.header) => late = middle,
+                _ => early = middle,
+            }
+        }
+        Ok(early)
+    }
+}
 
 /// The effect of [`ChainSource::adopt`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,21 +224,21 @@ impl ChainSource {
         }
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
-        for fork in EthereumHardfork::VARIANTS {
-            let activation = |spec: &ChainSpec| spec.scheduled(*fork);
-            let is_active = |condition: ForkCondition| match condition {
-                // Blocks after the merge have no difficulty.
-                ForkCondition::TTD { .. } => head.difficulty.is_zero(),
-                other => other.active_at_timestamp_or_number(head.timestamp, head.number),
-            };
-            let (old, new) = (activation(old), activation(new));
-            if old != new && (is_active(old) || is_active(new)) {
-                return Err(OpenError::ForkChanged { fork: *fork, head: head.number });
+        let blocks = ChainView::new(Arc::clone(&view), None);
+        for fork in EthereumHardfork::VARIANTS.iter().copied() {
+            let activations @ [before, after] = [old.scheduled(fork), new.scheduled(fork)];
+            let has_moved = before != after && (is_active(before, head) || is_active(after, head));
+            let has_other_slots = fork == EthereumHardfork::Amsterdam
+                && old.slot_numbers_at(head.timestamp) != new.slot_numbers_at(head.timestamp);
+            if has_moved || has_other_slots {
+                let last_common = last_before(&blocks, activations)?;
+                return Err(OpenError::ForkChanged { fork, head: head.number, last_common });
             }
         }
-        if old.slot_numbers_at(head.timestamp) != new.slot_numbers_at(head.timestamp) {
-            let fork = EthereumHardfork::Amsterdam;
-            return Err(OpenError::ForkChanged { fork, head: head.number });
+        let has_passed = |time: &u64| *time <= head.timestamp && head.number > 0;
+        if let Some(time) = new.first_base_fee_difference(old).filter(has_passed) {
+            let last_common = blocks.last_block_where(|header| header.timestamp < time)?;
+            return Err(OpenError::BaseFeeChanged { time, head: head.number, last_common });
         }
         let keeps_calls = old.has_legacy_system_calls() == new.has_legacy_system_calls();
         if head.number > 0 && !(keeps_calls && new.keeps_rules_of(old, head)) {

@@ -93,7 +93,7 @@ impl Prewarming {
             ..BlockAttributes::default()
         };
         let (mut draft, mut budget) =
-            (draft(&self.rules, view.head(), (attributes, None), new)?, Budget::default());
+            (draft(&self.rules, view.head(), attributes, new)?, Budget::default());
         budget.deadline = Some(start + self.time_left);
         let (state, reads) = (view.state().followed_by(&self.changes), self.pool.watch());
         let built = reads.execute(&self.rules, &state, |engine, state| {

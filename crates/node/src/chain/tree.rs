@@ -19,7 +19,7 @@ pub(super) const MAX_BLOCKS: usize = 1024;
 /// Their approximate size in memory.
 pub(super) const MAX_BYTES: usize = 1 << 30;
 /// No side block is further behind the head.
-pub(super) const MAX_DISTANCE: u64 = 1024;
+pub(crate) const MAX_DISTANCE: u64 = 1024;
 /// A side branch loses its state changes when it ends this far behind the database.
 const STALE_DISTANCE: u64 = 64;
 

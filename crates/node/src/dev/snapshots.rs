@@ -55,7 +55,7 @@ impl Builder {
             clock: self.clock.snapshot(),
             next_block: self.next_block,
             gas_limit: self.gas_limit,
-            pool: self.shared.pool.lock().in_order_of_arrival(),
+            pool: self.shared.pool.lock().transactions(),
         };
         // anvil counts from 0, and Hardhat from 1.
         let first = u64::from(!self.shared.follows_anvil());

@@ -87,12 +87,14 @@ async fn poll_until_stopped<F: Future<Output = Result<usize, FollowError>>>(
 ) {
     let mut reported = None;
     loop {
+        let start = Instant::now();
         let wait = match round().await {
             Ok(count) => {
                 if reported.take().is_some() {
                     tracing::info!("following the other node again");
                 }
-                if count == 0 { interval } else { Duration::ZERO }
+                // A node that streams has waited already.
+                if count == 0 { interval.saturating_sub(start.elapsed()) } else { Duration::ZERO }
             }
             Err(FollowError::Stopped(_)) => return,
             // The upstream node often sees a bitcoin block before this node does, so retry without logging. The

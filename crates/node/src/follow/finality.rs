@@ -5,16 +5,18 @@
 //! which may revert any block.
 
 use alloy_eips::BlockNumHash;
+use alloy_primitives::B256;
 use warpline_storage::StorageError;
 
 use super::Peers;
 use crate::Finality;
 
-/// The block numbers that an upstream node reports.
+/// The blocks that a peer reports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UpstreamStatus {
     pub(super) head: u64,
     pub(super) finalized: Option<u64>,
+    pub(super) finalized_hash: Option<B256>,
 }
 
 impl UpstreamStatus {

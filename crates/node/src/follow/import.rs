@@ -9,7 +9,7 @@ use alloy_primitives::{B256, Bytes};
 use tokio::task::spawn_blocking;
 use warpline_replay::{FetchError, Rejection, VerifyError};
 
-use super::{FollowError, Peers, finality::UpstreamStatus, peer::Peer, range::BlockRange};
+use super::{FollowError, Peers, peer::Peer, range::BlockRange};
 use crate::{Arrival, Builder, Chain, ImportError, peg::Refusal, upstream::LagMonitor};
 
 impl Peers {
@@ -18,13 +18,16 @@ impl Peers {
         peer: &Arc<Peer>,
         upstream: LagMonitor,
     ) -> Result<usize, FollowError> {
-        let (this, head) = (Arc::clone(peer), self.reader.view().head().header.number);
+        let this = Arc::clone(peer);
+        let peers = self.clone();
         let poll = move || {
-            let range = this.range(head, u64::MAX)?;
-            let status_of = |it: &BlockRange| {
-                Ok(UpstreamStatus { head: it.head.to(), finalized: it.finalized.map(|it| it.to()) })
-            };
-            let status = range.as_ref().map_or_else(|| this.fetch_status(), status_of)?;
+            peers.compare_rules_if_due(&this);
+            let range =
+                this.next_range(peers.reader.view().head().header.number).inspect_err(|_| {
+                    // The node may be restarting with another genesis file.
+                    this.rules.repeat_soon();
+                })?;
+            let status = this.status_with(range.as_ref())?;
             upstream.record_upstream_head(status.head);
             Ok::<_, FetchError>((status, range))
         };
@@ -70,13 +73,17 @@ impl Peers {
         let head = view.head().hash;
         let fetch = move || {
             let mut blocks = Vec::new();
-            let mut add = |block: Result<_, _>| {
-                block.and_then(|it| this.check_time(it)).map(|it| blocks.push(it))
+            let mut add = |block: Result<Arrival, FollowError>| {
+                let block = this.check_time(block?)?;
+                peer.rules.check(&block.block().header)?;
+                blocks.push(block);
+                Ok(())
             };
             let fetched = match range.filter(|range| extends_head(range, head)) {
-                Some(range) => (view.head().header.number + 1..)
-                    .zip(&range.blocks)
-                    .try_for_each(|(number, rlp)| add(Peer::decode(rlp, number))),
+                Some(range) => range.blocks.iter().enumerate().try_for_each(|(index, rlp)| {
+                    let block = Peer::decode(rlp, view.head().header.number + 1 + index as u64);
+                    add(block.map(|block| block.with_access_list(range.access_lists.get(index))))
+                }),
                 None => peer
                     .new_heads(&view, latest, final_block)
                     .and_then(|heads| heads.iter().try_for_each(|head| add(peer.fetch(head)))),

@@ -142,6 +142,9 @@ impl Peers {
                         .map_or(0, |(_, first)| first.abs_diff(head).min(MAX_BLOCKS - FEW_BLOCKS));
                     let blocks =
                         self.ancestors(hash, distance + FEW_BLOCKS, &mut walk.requests).await?;
+                    self.reader
+                        .health()
+                        .note_block(blocks.first().map_or(0, |newest| newest.block().number()));
                     walk.add(hash, self.unknown(blocks).await?);
                     continue;
                 }
@@ -189,7 +192,7 @@ impl Peers {
         let blocks = walk.segments.remove(&hash).map(|it| it.blocks).unwrap_or_default();
         walk.kept_bytes -= bytes_of(&blocks);
         for block in blocks.into_iter().rev() {
-            let block = self.sequencer.with_pooled_senders(block);
+            let block = self.sequencer.shared.with_pooled_senders(block);
             let executed =
                 self.sequencer.run_choice(move |it| it.execute_towards(wanted, block)).await?;
             match executed.map_err(ChooseError::Import)? {

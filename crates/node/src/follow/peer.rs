@@ -17,12 +17,15 @@ use super::{
     ANCESTORS_METHOD, Connection, FollowError, MAX_REORG_DEPTH,
     finality::UpstreamStatus,
     range::{self, BlockNumberJson, BlockRange},
+    rules::RuleCheck,
 };
 use crate::{Arrival, ChainView, ImportError, chain::metrics, peg::Refusal};
 
 /// The time until `eth_getRawBlockRange` is tried again on a node that lacks it. The node may have
 /// been upgraded.
 const RANGE_PROBE_INTERVAL: Duration = Duration::from_secs(600);
+/// The same for `eth_awaitRawBlockRange`. It is shorter, because any lost request counts.
+const STREAM_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of blocks that are fetched one by one before they are imported.
 const MAX_SINGLE_FETCHES: u64 = 16;
 /// The maximum number of concurrent lookups at one peer. A hanging peer soon reaches it, and is then skipped.
@@ -35,6 +38,9 @@ pub(super) struct Peer {
     chain: ChainConfig,
     /// When the node last failed to serve `eth_getRawBlockRange`.
     range_failed_at: Mutex<Option<Instant>>,
+    /// When the node last failed to serve `eth_awaitRawBlockRange`, although it served a range.
+    stream_failed_at: Mutex<Option<Instant>>,
+    pub(super) rules: RuleCheck,
     pub(super) lookups: Arc<Semaphore>,
     /// How long the last successful request for [ancestors](Self::ancestors) took.
     pub(super) latency: Mutex<Duration>,
@@ -48,6 +54,8 @@ impl Peer {
             remote,
             chain,
             range_failed_at: Mutex::default(),
+            stream_failed_at: Mutex::default(),
+            rules: RuleCheck::default(),
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             latency: Mutex::default(),
         }
@@ -55,7 +63,31 @@ impl Peer {
 
     /// The upstream node's Unix time in seconds. Fails if it serves no ranges.
     pub(super) fn time(&self) -> Result<u64, FetchError> {
-        Ok(BlockRange::fetch(&self.connection, 0, 0)?.time.to())
+        Ok(BlockRange::fetch(&self.connection, range::METHOD, 0, 0)?.time.to())
+    }
+
+    /// As [`range`](Self::range) without an end. A node that can do so waits a moment for the next block.
+    pub(super) fn next_range(&self, head: u64) -> Result<Option<BlockRange>, FetchError> {
+        let may_stream = self.range_failed_at.lock().is_none()
+            && self
+                .stream_failed_at
+                .lock()
+                .is_none_or(|since| since.elapsed() >= STREAM_PROBE_INTERVAL);
+        if may_stream
+            && let Ok(range) = BlockRange::fetch(
+                &self.connection,
+                range::AWAIT_METHOD,
+                head + 1,
+                range::MAX_BLOCKS,
+            )
+        {
+            return Ok(Some(range));
+        }
+        let polled = self.range(head, u64::MAX)?;
+        if may_stream {
+            *self.stream_failed_at.lock() = Some(Instant::now());
+        }
+        Ok(polled)
     }
 
     /// Fetches the blocks after block `head`, up to block `last`. `None` if the upstream node does not
@@ -66,10 +98,14 @@ impl Peer {
         }
         match BlockRange::fetch(
             &self.connection,
+            range::METHOD,
             head + 1,
             last.saturating_sub(head).min(range::MAX_BLOCKS),
         ) {
-            Ok(range) => return Ok(Some(range)),
+            Ok(range) => {
+                *self.range_failed_at.lock() = None;
+                return Ok(Some(range));
+            }
             // A proxy can reject an unknown method with any HTTP status, which looks like an outage. If a standard
             // method succeeds, the node is reachable.
             Err(FetchError::Transport(_)) => drop(self.remote.latest()?),
@@ -89,7 +125,22 @@ impl Peer {
             Err(FetchError::Refused { .. }) => None,
             block => block?,
         };
-        Ok(UpstreamStatus { head, finalized: block.map(|block| block.number.to()) })
+        let finalized_hash = block.as_ref().and_then(|block| block.hash);
+        Ok(UpstreamStatus { head, finalized: block.map(|block| block.number.to()), finalized_hash })
+    }
+
+    /// The status in `range`, or else that of [standard methods](Self::fetch_status).
+    pub(super) fn status_with(
+        &self,
+        range: Option<&BlockRange>,
+    ) -> Result<UpstreamStatus, FetchError> {
+        let Some(range) = range else { return self.fetch_status() };
+        let finalized = range.finalized.map(|number| number.to());
+        Ok(UpstreamStatus {
+            head: range.head.to(),
+            finalized,
+            finalized_hash: range.finalized_hash,
+        })
     }
 
     pub(super) fn fetch(&self, head: &BlockHead) -> Result<Arrival, FollowError> {

@@ -1,14 +1,14 @@
 //! Relays the mempool to the [peers](super::Peers), with its blobs.
 //!
-//! The node offers hashes, and sends the transactions that a peer lacks. So none goes round in a circle. The mempool is
-//! the only queue: each waiting transaction is offered again after growing pauses.
+//! The node offers hashes, and sends the transactions that a peer lacks. So none goes round in a circle. Each waiting
+//! transaction is offered again after growing pauses. A round looks only at the new and the due ones.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
-
-use alloy_primitives::{
-    B256, U64,
-    map::{B256Map, B256Set},
+use std::{
+    cmp::Reverse, collections::BinaryHeap, convert::Infallible, future::pending, sync::Arc,
+    time::Duration,
 };
+
+use alloy_primitives::{B256, U64, map::B256Set};
 use futures_util::future::join_all;
 use serde_json::json;
 use tokio::{
@@ -41,78 +41,94 @@ const _: () = assert!(LAST_PAUSE.as_secs() < MAX_SILENCE.as_secs());
 /// The state of the relay to one peer.
 #[derive(Default)]
 struct Offers {
-    /// For each waiting transaction, the time of the last offer and the pause after it.
-    last: B256Map<(Instant, Duration)>,
+    /// The place of the last transaction that a round has taken, in the mempool's order of arrival.
+    last_place: u64,
+    /// The next offers of the transactions up to that place: the time, the place, and the pause before that time.
+    repetitions: BinaryHeap<Reverse<(Instant, u64, Duration)>>,
     /// Whether the last round has reached the peer; `None` before the first.
     is_reached: Option<bool>,
     /// When the log has last named a refusal.
     reported: Option<Instant>,
 }
 
+/// A transaction to offer.
+struct Due {
+    transaction: Arc<PooledTransaction>,
+    place: u64,
+    /// The pause since its last offer; zero before the first.
+    pause: Duration,
+}
+
 impl Offers {
-    /// The transactions to offer now. Those of a sender are in order.
-    fn due(
-        &mut self,
-        waiting: Vec<Arc<PooledTransaction>>,
-        now: Instant,
-    ) -> Vec<Arc<PooledTransaction>> {
-        let (before, mut due) = (std::mem::take(&mut self.last), waiting);
-        due.retain(|it| {
-            let offer =
-                before.get(it.hash()).inspect(|offer| _ = self.last.insert(*it.hash(), **offer));
-            offer.is_none_or(|(last, pause)| *last + *pause <= now)
-        });
+    /// Takes the transactions to offer now. The caller must [schedule](Self::schedule) them again.
+    fn take_due(&mut self, pool: &Pool, now: Instant) -> Vec<Due> {
         // Repetitions must not hold up new transactions.
-        due.sort_by_cached_key(|it| (before.get(it.hash()).map(|offer| offer.0), it.nonce()));
-        due.truncate(MAX_OFFERED);
-        due.sort_by_key(|it| it.nonce());
+        let new = pool.arrived_after(self.last_place).take(MAX_OFFERED);
+        let first_offer = |(place, transaction)| Due {
+            transaction: Arc::clone(transaction),
+            place,
+            pause: Duration::ZERO,
+        };
+        let mut due: Vec<Due> = new.map(first_offer).collect();
+        self.last_place = due.last().map_or(self.last_place, |last| last.place);
+        while due.len() < MAX_OFFERED
+            && let Some(&Reverse((at, place, pause))) = self.repetitions.peek()
+            && at <= now
+        {
+            self.repetitions.pop();
+            let waiting = pool.arrived_at(place).cloned();
+            due.extend(waiting.map(|transaction| Due { transaction, place, pause }));
+        }
         due
     }
 
-    /// Sends the transactions that the peer lacks. A peer without [`OFFER_METHOD`] gets all of `due`. Returns the
-    /// peer's error message if it refuses a transaction at the third offer.
-    fn send(
-        &mut self,
-        peer: &Connection,
-        due: &[Arc<PooledTransaction>],
-    ) -> Result<Option<String>, TransportError> {
-        let hashes: Vec<B256> = due.iter().map(|it| *it.hash()).collect();
-        let lacking: Option<B256Set> = match ask(peer, OFFER_METHOD, json!([hashes])) {
-            // A proxy can reject an unknown method with any HTTP status.
-            Err(FetchError::Transport(_)) => {
-                ask::<String>(peer, "eth_chainId", json!([])).map(|_| None)?
-            }
-            answer => answer.ok(),
-        };
-        // A batch that always fails, for example for its size, must not come again with each new transaction.
+    /// Plans the next offers. Those that have not reached the peer are due at once.
+    fn schedule(&mut self, due: &[Due], has_reached: bool) {
         let now = Instant::now();
-        for hash in hashes {
-            let pause =
-                self.last.get(&hash).map_or(FIRST_PAUSE, |(_, pause)| LAST_PAUSE.min(2 * *pause));
-            self.last.insert(hash, (now, pause));
-        }
-        let is_lacking = |it: &&Arc<PooledTransaction>| {
-            lacking.as_ref().is_none_or(|all| all.contains(it.hash()))
-        };
-        let (mut rest, mut refusal) = (due.iter().filter(is_lacking).peekable(), None);
-        while rest.peek().is_some() {
-            let (mut batch, mut pauses, mut bytes) = (Vec::new(), Vec::new(), 0);
-            while let Some(next) =
-                rest.next_if(|_| batch.len() < BATCH_TRANSACTIONS && bytes < BATCH_BYTES)
-            {
-                let raw = next.encode();
-                bytes += raw.len();
-                batch.push(RpcRequest { method: "eth_sendRawTransaction", params: json!([raw]) });
-                pauses.push(self.last[next.hash()].1);
-            }
-            let mut third =
-                peer.send(&batch)?.into_iter().zip(pauses).filter(|it| it.1 == 4 * FIRST_PAUSE);
-            refusal = refusal
-                .or(third
-                    .find_map(|it| Some(it.0.err()?.message).filter(|it| !it.contains("known"))));
-        }
-        Ok(refusal)
+        self.repetitions.extend(due.iter().map(|&Due { place, pause, .. }| {
+            let longer = (2 * pause).clamp(FIRST_PAUSE, LAST_PAUSE);
+            Reverse(if has_reached { (now + longer, place, longer) } else { (now, place, pause) })
+        }));
     }
+}
+
+/// Offers transactions, and returns those that the peer lacks. A peer without [`OFFER_METHOD`] seems to lack all.
+fn offer<'d>(peer: &Connection, due: &'d [Due]) -> Result<Vec<&'d Due>, TransportError> {
+    let hashes: Vec<B256> = due.iter().map(|due| *due.transaction.hash()).collect();
+    let lacking: Option<B256Set> = match ask(peer, OFFER_METHOD, json!([hashes])) {
+        // A proxy can reject an unknown method with any HTTP status.
+        Err(FetchError::Transport(_)) => {
+            ask::<String>(peer, "eth_chainId", json!([])).map(|_| None)?
+        }
+        answer => answer.ok(),
+    };
+    let is_lacking =
+        |due: &&Due| lacking.as_ref().is_none_or(|all| all.contains(due.transaction.hash()));
+    Ok(due.iter().filter(is_lacking).collect())
+}
+
+/// Sends transactions. Returns the peer's error message if it refuses one at the third offer.
+fn send(peer: &Connection, lacking: Vec<&Due>) -> Result<Option<String>, TransportError> {
+    let mut rest = lacking.into_iter().peekable();
+    let mut refusal = None;
+    while rest.peek().is_some() {
+        let mut batch = Vec::new();
+        let mut pauses = Vec::new();
+        let mut bytes = 0;
+        while let Some(next) =
+            rest.next_if(|_| batch.len() < BATCH_TRANSACTIONS && bytes < BATCH_BYTES)
+        {
+            let raw = next.transaction.encode();
+            bytes += raw.len();
+            batch.push(RpcRequest { method: "eth_sendRawTransaction", params: json!([raw]) });
+            pauses.push(next.pause);
+        }
+        let answers = peer.send(&batch)?.into_iter().zip(pauses);
+        let third = answers.filter(|(_, pause)| *pause == 2 * FIRST_PAUSE);
+        let mut messages = third.filter_map(|(answer, _)| Some(answer.err()?.message));
+        refusal = refusal.or_else(|| messages.find(|message| !message.contains("known")));
+    }
+    Ok(refusal)
 }
 
 impl Peers {
@@ -138,12 +154,14 @@ impl Peers {
 
     /// Makes one offer, and reports its outcome. Returns the number of its transactions.
     fn relay_round(&self, index: usize, offers: &mut Offers) -> usize {
-        let (waiting, health) =
-            (self.sequencer.with_pool(Pool::transactions), self.reader.health());
-        if waiting.is_empty() {
+        let health = self.reader.health();
+        let take = |pool: &Pool| (offers.take_due(pool, Instant::now()), pool.counts() == (0, 0));
+        let (mut due, is_empty) = self.sequencer.with_pool(take);
+        if is_empty {
             health.clear(Concern::Relay);
         }
-        let due = offers.due(waiting, Instant::now());
+        // A mempool takes some transactions only after the earlier ones of their sender.
+        due.sort_by_key(|due| due.transaction.nonce());
         if due.is_empty() {
             return 0;
         }
@@ -154,8 +172,11 @@ impl Peers {
         );
         let (connection, peer) = (&self.all[index].connection, self.position(index));
         let checked = if offers.is_reached == Some(true) { Ok(()) } else { self.check(connection) };
-        let sent = checked
-            .and_then(|()| offers.send(connection, &due))
+        let lacking = checked.and_then(|()| offer(connection, &due));
+        // A batch that always fails, for example for its size, must not come again with each new transaction.
+        offers.schedule(&due, lacking.is_ok());
+        let sent = lacking
+            .and_then(|lacking| send(connection, lacking))
             .inspect(|_| health.clear(Concern::Relay));
         match (offers.is_reached.replace(sent.is_ok()), sent) {
             (None | Some(true), Err(error)) => {

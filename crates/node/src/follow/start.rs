@@ -54,7 +54,12 @@ impl Peers {
             sleep(COMPARE_INTERVAL).await;
             for (index, count) in mismatches.iter_mut().enumerate() {
                 let (peer, reader) = (Arc::clone(&self.all[index]), self.reader.clone());
-                let compared = spawn_blocking(move || differing_block(&peer, &reader)).await;
+                let peers = self.clone();
+                let compare = move || {
+                    peers.compare_rules_if_due(&peer);
+                    differing_block(&peer, &reader)
+                };
+                let compared = spawn_blocking(compare).await;
                 let Ok(Ok(block)) = compared else { continue };
                 *count = if block.is_some() { *count + 1 } else { 0 };
                 if *count % WARN_EVERY == WARN_AFTER {

@@ -6,8 +6,6 @@
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
-use alloy_consensus::Header;
-use alloy_rlp::Decodable as _;
 use tokio::sync::oneshot;
 use warpline_engine::Strategy;
 use warpline_primitives::RecoveredBlock;
@@ -15,8 +13,10 @@ use warpline_replay::{BlockDecodeError, CaptureError, Rejection};
 
 use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY_BACKOFF};
 use crate::{
-    Arrival, BlockOnParent, BuildError, ImportError, IncomingBlock, Publish,
-    chain::witness::WitnessError, peg::Refusal,
+    Arrival, BlockOnParent, BuildError, ImportError, IncomingBlock,
+    chain::{Destiny, witness::WitnessError},
+    import::hashed_header,
+    peg::Refusal,
 };
 
 /// The result of applying a block that the cluster has committed.
@@ -44,18 +44,11 @@ impl Sequencer {
         self.run(|builder| builder.proposal = Some(sender)).await?;
         receiver.await.map_err(|_| Stopped)
     }
-}
 
-impl Sequencer {
     /// Whether the block with this RLP is too far ahead of the clock.
-    pub fn is_from_the_future(&self, mut rlp: &[u8]) -> bool {
-        let header = alloy_rlp::Header::decode(&mut rlp).and_then(|_| Header::decode(&mut rlp));
-        header.is_ok_and(|header| self.clock().excess_drift_s(header.timestamp).is_some())
-    }
-
-    /// Decodes a block. Its execution recovers the senders that the mempool does not know.
-    pub fn arrival_of(&self, rlp: &[u8]) -> Result<Arrival, BlockDecodeError> {
-        Arrival::decode(rlp).map(|it| self.with_pooled_senders(it))
+    pub fn is_from_the_future(&self, rlp: &[u8]) -> bool {
+        hashed_header(rlp)
+            .is_ok_and(|(header, _)| self.clock().excess_drift_s(header.timestamp).is_some())
     }
 }
 
@@ -79,12 +72,13 @@ impl Builder {
     /// Returns false if there is no reason for a block.
     fn build_proposal(&mut self) -> Result<bool, BuildError> {
         let candidates = self.candidates();
-        let new = self.build(self.attributes(), &candidates, Publish::Never)?;
-        self.drop_invalid(&new, &candidates);
+        let sealed = self.seal_next(&candidates, Destiny::Proposal)?;
+        self.drop_invalid(&sealed.new, &candidates);
         let is_wanted = self.mining != Mining::Automatic || self.peg_needs_block();
-        if new.block.transactions.is_empty() && !is_wanted {
+        if sealed.new.block.transactions.is_empty() && !is_wanted {
             return Ok(false);
         }
+        let new = self.chain.propose(sealed)?;
         if let Some(proposal) = self.proposal.take() {
             // This fails only if the caller no longer waits.
             let _ = proposal.send(new.block);
@@ -92,7 +86,8 @@ impl Builder {
         Ok(true)
     }
 
-    /// Adds a block on which the cluster members have agreed, if it is a valid child of the head.
+    /// Adds the block with this RLP, on which the cluster members have agreed, if it is a valid child of the head. The
+    /// node's own proposal needs no execution.
     ///
     /// If the block seems invalid, the node executes it again without parallelism, and that result counts.
     /// If the two results differ, the parallel execution was wrong. The node then writes a capture of the
@@ -101,16 +96,25 @@ impl Builder {
     /// # Errors
     /// If the database or the engine fails. The block may be valid, so the node must not continue.
     /// After a [refusal of the peg](ImportError::peg_refusal), apply the same block again later.
-    pub fn apply(&mut self, arrival: Arrival) -> Result<Verdict, ImportError> {
-        let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
+    pub fn apply(&mut self, rlp: &[u8]) -> Result<Verdict, ImportError> {
+        let (header, hash) = match hashed_header(rlp) {
+            Ok(hashed) => hashed,
+            Err(error) => return Ok(Verdict::Void(BlockDecodeError::from(error).into())),
+        };
         if self.chain.has(hash)? {
             return Ok(Verdict::Applied);
         }
-        if parent != self.head().hash {
+        if header.parent_hash != self.head().hash {
             return Ok(Verdict::Stale);
         }
         self.preview = None;
-        let imported = self.chain.import_arrival(arrival.clone());
+        let decode = || Arrival::decode(rlp).map_err(Rejection::from);
+        let imported = self.chain.adopt_proposal(hash).and_then(|is_own| {
+            if !is_own {
+                self.chain.import_arrival(self.shared.with_pooled_senders(decode()?))?;
+            }
+            Ok(())
+        });
         let refusal = imported.as_ref().err().and_then(ImportError::peg_refusal);
         let has_wrong_credits = refusal.map(Refusal::has_wrong_credits);
         let void = |rejection: Rejection| {
@@ -118,21 +122,23 @@ impl Builder {
             Verdict::Void(rejection)
         };
         match imported {
-            Ok(_) => {}
+            Ok(()) => {}
             // Only wrong credits are invalid on every member. Other refusals depend on this member's bitcoin node or
             // `peg.toml`, so the others may accept the block, and skipping it would split the cluster.
             Err(error) if has_wrong_credits == Some(false) => return Err(error),
             Err(ImportError::Rejected(rejection)) if has_wrong_credits.is_some() => {
                 return Ok(void(rejection));
             }
-            Err(ImportError::Rejected(rejection)) => match self.chain.recovered(arrival) {
-                Ok(incoming) => {
-                    if !self.retry_sequentially(incoming, &rejection)? {
-                        return Ok(Verdict::Void(rejection));
+            Err(ImportError::Rejected(rejection)) => {
+                match decode().and_then(|arrival| self.chain.recovered(arrival)) {
+                    Ok(incoming) => {
+                        if !self.retry_sequentially(incoming, &rejection)? {
+                            return Ok(Verdict::Void(rejection));
+                        }
                     }
+                    Err(rejection) => return Ok(void(rejection)),
                 }
-                Err(rejection) => return Ok(void(rejection)),
-            },
+            }
             Err(error) => return Err(error),
         }
         let new = self.chain.head_block();

@@ -1,57 +1,15 @@
-//! Carries blobs over a reorganisation, and over the start of Osaka.
-//!
-//! A block lacks the blobs of its transactions. Since Osaka, a blob has 128 cell proofs in place of one proof (EIP-7594).
+//! Carries waiting blobs over the start of Osaka. Since then, a blob has 128 cell proofs in place of one proof (EIP-7594).
 
 use std::{
-    collections::VecDeque,
     sync::{Arc, atomic::Ordering::Relaxed},
     thread,
 };
 
 use alloy_eips::eip7594::BlobTransactionSidecarVariant as Sidecar;
-use alloy_primitives::B256;
 use warpline_chain::EthereumHardforks as _;
 
 use super::{Builder, Sequencer};
 use crate::pool::PooledTransaction;
-
-/// The most bytes of blobs and proofs in the [`Limbo`]: about 90 blocks of 21 blobs.
-const MAX_LIMBO_BYTES: usize = 256 << 20;
-
-/// The blob transactions that have left the mempool for blocks that are not final, oldest first. Each has the number of
-/// the head at that time. The [journal](super::journal) keeps them through a restart.
-#[derive(Debug, Default)]
-pub(super) struct Limbo(VecDeque<(u64, Arc<PooledTransaction>)>);
-
-impl Limbo {
-    pub(super) fn add(&mut self, head: u64, included: Vec<Arc<PooledTransaction>>) {
-        if included.is_empty() {
-            return;
-        }
-        self.0.extend(included.into_iter().map(|it| (head, it)));
-        let mut bytes: usize = self.0.iter().map(|(_, it)| it.sidecar_len()).sum();
-        while bytes > MAX_LIMBO_BYTES
-            && let Some((_, oldest)) = self.0.pop_front()
-        {
-            bytes -= oldest.sidecar_len();
-        }
-    }
-
-    pub(super) fn transactions(&self) -> Vec<Arc<PooledTransaction>> {
-        self.0.iter().map(|(_, it)| Arc::clone(it)).collect()
-    }
-
-    /// Removes a transaction, and returns its blobs.
-    pub(super) fn take(&mut self, hash: &B256) -> Option<Sidecar> {
-        let index = self.0.iter().position(|(_, it)| it.hash() == hash)?;
-        self.0.remove(index)?.1.sidecar().cloned()
-    }
-
-    /// Drops the blobs of the blocks up to `number`.
-    pub(super) fn finalize(&mut self, number: u64) {
-        self.0.retain(|(head, _)| *head > number);
-    }
-}
 
 impl Sequencer {
     /// Computes the missing cell proofs of waiting blobs in the background, once the head is of Osaka. A call during that

@@ -13,12 +13,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use alloy_consensus::transaction::Recovered;
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use tokio::sync::oneshot;
 use warpline_chain::{ChainSpec, Credits, HeaderError};
-use warpline_engine::{Budget, Skipped};
-use warpline_primitives::{RecoveredBlock, Transaction};
+use warpline_engine::{Budget, Cancellation, Skipped};
+use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
@@ -26,7 +25,8 @@ use super::{
 };
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, ImportError,
-    NewBlock, Publish,
+    NewBlock,
+    chain::{BlockOrder, Destiny, SealedBlock, metrics},
     pool::{HeadFees, PooledTransaction},
     rollup,
 };
@@ -34,13 +34,10 @@ use crate::{
 /// The delay after an attempt that made no block. Without it, automatic mining would retry at once
 /// and fill the log with errors.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
-/// The time limit for building a block if the mempool is congested.
-const MAX_BUILD_TIME: Duration = Duration::from_secs(5);
+/// Without an interval, a block has the time budget of this one.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 /// A node is not ready after it has failed to make a block for this time.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
-/// After this many blocks, the sequencer removes expired transactions, and clients that no longer
-/// wait.
-const CLEANUP_INTERVAL_BLOCKS: u64 = 64;
 /// How long the pending block is cached, except on development nodes.
 const PREVIEW_TTL: Duration = Duration::from_secs(1);
 /// The gas limit may change by less than the parent's limit divided by this number.
@@ -56,7 +53,7 @@ pub struct Builder {
     pub(super) mining: Mining,
     /// The account that gets the tips of new blocks.
     pub beneficiary: Address,
-    pub(super) extra_data: Bytes,
+    pub(crate) extra_data: Bytes,
     pub(crate) gas_limit: Option<u64>,
     /// Whether a cluster must commit each block first: see
     /// [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
@@ -79,8 +76,6 @@ pub struct Builder {
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
     pub(crate) observer: Box<dyn Observer>,
     pub(super) client: super::payloads::Client,
-    /// The transactions that fork choices have removed, until they return to the mempool.
-    pub(super) removed: Vec<Recovered<Transaction>>,
 }
 
 /// Values for the next block only.
@@ -203,7 +198,7 @@ impl Builder {
         };
         let mined = if is_due {
             self.last_attempt = Instant::now();
-            self.mine(Publish::Always)
+            self.mine()
         } else {
             self.mine_pending()
         };
@@ -280,14 +275,16 @@ impl Builder {
         pool.candidates(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
     }
 
-    /// Limits the time for `candidates` if far more of them wait than can fit.
-    fn budget(&self, candidates: &[Arc<PooledTransaction>]) -> Budget {
-        let total_gas_limit =
-            candidates.iter().map(|it| u128::from(it.bid().gas_limit)).sum::<u128>();
-        let is_congested =
-            self.shared.follows_geth() && total_gas_limit > 3 * u128::from(self.next_gas_limit());
+    /// The time for the transactions of a block that starts now: half of the interval. The other half is for the state
+    /// root and the disk, and it lets replicas keep up. The blocks of a development node do not depend on time.
+    pub(super) fn budget(&self) -> Budget {
+        let interval = match self.mining {
+            Mining::Interval(interval) => interval,
+            Mining::Automatic | Mining::Manual => DEFAULT_INTERVAL,
+        };
         let mut budget = Budget::default();
-        budget.deadline = is_congested.then(|| Instant::now() + MAX_BUILD_TIME);
+        budget.soft_deadline =
+            Instant::now().checked_add(interval / 2).filter(|_| self.shared.follows_geth());
         budget
     }
 
@@ -356,6 +353,7 @@ impl Builder {
             extra_data: self.extra_data.clone(),
             parent_beacon_block_root: up_to,
             withdrawals,
+            slot: None,
         }
     }
 
@@ -368,9 +366,8 @@ impl Builder {
         {
             return Ok(Arc::clone(view));
         }
-        let candidates = self.candidates();
-        let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let view = self.chain.preview(self.attributes(), transactions, self.budget(&candidates))?;
+        let sealed = self.seal_next(&self.candidates(), Destiny::Preview)?;
+        let view = self.chain.view_after(sealed)?;
         self.preview = self.shared.follows_geth().then(|| (Instant::now(), Arc::clone(&view)));
         Ok(view)
     }
@@ -379,8 +376,8 @@ impl Builder {
     ///
     /// # Errors
     /// The chain and the mempool do not change if the block cannot be built.
-    pub fn mine(&mut self, publish: Publish) -> Result<NewBlock, BuildError> {
-        self.mine_from(&self.candidates(), publish)
+    pub fn mine(&mut self) -> Result<NewBlock, BuildError> {
+        self.mine_with(&self.candidates())
     }
 
     /// Makes a block because there are transactions.
@@ -390,19 +387,10 @@ impl Builder {
         candidates.truncate(max.unwrap_or(usize::MAX).max(1));
         // anvil also publishes a block that has dropped all its candidates.
         let is_wanted = self.shared.follows_anvil() && !candidates.is_empty();
-        self.mine_from(&candidates, if is_wanted { Publish::Always } else { Publish::UnlessEmpty })
-    }
-
-    fn mine_from(
-        &mut self,
-        candidates: &[Arc<PooledTransaction>],
-        publish: Publish,
-    ) -> Result<NewBlock, BuildError> {
-        let new = self.build(self.attributes(), candidates, publish)?;
-        if self.head().hash == new.block.hash {
-            self.clock.on_new_block(new.block.header.timestamp);
-        }
-        Ok(new)
+        self.mine_from(
+            &candidates,
+            if is_wanted { Destiny::Head } else { Destiny::HeadUnlessEmpty },
+        )
     }
 
     /// Makes a block with these transactions of the mempool in this order, and no others.
@@ -413,39 +401,66 @@ impl Builder {
         let pool = self.shared.pool.lock();
         let candidates: Vec<_> = hashes.iter().filter_map(|hash| pool.get(hash).cloned()).collect();
         drop(pool);
-        self.mine_from(&candidates, Publish::Always)
+        self.mine_with(&candidates)
     }
 
-    /// Builds a child of the head from `candidates`, in this order. Updates the mempool if the
-    /// block may be published.
+    /// Makes a block from `candidates`, in this order.
     ///
     /// # Errors
     /// The chain and the mempool do not change if the block cannot be built.
-    pub fn build(
+    pub fn mine_with(
         &mut self,
-        attributes: BlockAttributes,
         candidates: &[Arc<PooledTransaction>],
-        publish: Publish,
     ) -> Result<NewBlock, BuildError> {
-        let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
+        self.mine_from(candidates, Destiny::Head)
+    }
+
+    /// Seals a block and adopts it, as a node does that needs no agreement.
+    fn mine_from(
+        &mut self,
+        candidates: &[Arc<PooledTransaction>],
+        destiny: Destiny,
+    ) -> Result<NewBlock, BuildError> {
         let before = self.observer.before_build(&self.chain);
-        let new = self.chain.build(attributes, transactions, self.budget(candidates), publish)?;
-        if publish == Publish::Never {
-            return Ok(new);
-        }
+        let sealed = self.seal_next(candidates, destiny)?;
+        let dropped = invalid(&sealed.new, candidates);
         self.preview = None;
-        let dropped = invalid(&new, candidates);
-        let block = Some(&*new.block).filter(|block| self.head().hash == block.hash);
-        if block.is_some() {
-            self.next_block = NextBlock::default();
-            before.into_iter().for_each(|before| self.observer.after_build(&self.chain, before));
+        if !destiny.is_head(sealed.new.block.transactions.len()) {
+            self.update_pool(None, dropped)?;
+            return Ok(sealed.new);
         }
-        self.update_pool(block, dropped)?;
+        let new = self.chain.adopt(sealed)?;
+        self.next_block = NextBlock::default();
+        before.into_iter().for_each(|before| self.observer.after_build(&self.chain, before));
+        self.update_pool(Some(&new.block), dropped)?;
+        self.clock.on_new_block(new.block.header.timestamp);
         Ok(new)
     }
 
+    /// Seals a block with the node's own attributes and time budget.
+    pub(super) fn seal_next(
+        &mut self,
+        candidates: &[Arc<PooledTransaction>],
+        destiny: Destiny,
+    ) -> Result<SealedBlock, BuildError> {
+        self.seal(self.attributes(), candidates, self.budget(), None, destiny)
+    }
+
+    /// Seals a child of the head from `candidates`, in this order. Neither the chain nor the mempool changes.
+    pub(crate) fn seal(
+        &mut self,
+        attributes: BlockAttributes,
+        candidates: &[Arc<PooledTransaction>],
+        budget: Budget,
+        cancellation: Option<&Cancellation>,
+        destiny: Destiny,
+    ) -> Result<SealedBlock, BuildError> {
+        let candidates = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
+        self.chain.seal(BlockOrder { attributes, candidates, budget, cancellation, destiny })
+    }
+
     /// Removes the skipped candidates that can never be included from the mempool.
-    pub(super) fn drop_invalid(&self, new: &NewBlock, candidates: &[Arc<PooledTransaction>]) {
+    pub(crate) fn drop_invalid(&self, new: &NewBlock, candidates: &[Arc<PooledTransaction>]) {
         let dropped = invalid(new, candidates);
         let mut pool = self.shared.pool.lock();
         dropped.iter().for_each(|(hash, _)| _ = pool.remove(hash));
@@ -485,21 +500,12 @@ impl Builder {
         // A rollup deposit has no nonce, so `update` would not remove it.
         let mined = new.into_iter().flat_map(|block| &block.transactions);
         mined.filter(|it| rollup::is_deposit(it)).for_each(|it| _ = pool.remove(it.tx_hash()));
-        pool.update(&self.head_fees(), accounts?);
-        if self.head().header.number.is_multiple_of(CLEANUP_INTERVAL_BLOCKS) {
-            for hash in pool.expired(Instant::now()) {
-                pool.remove(&hash);
-                dropped.push((hash, "it has waited too long for a nonce or for funds".to_owned()));
-            }
-        }
+        let used = pool.update(&self.head_fees(), accounts?);
         drop(pool);
+        metrics::included(&used);
         let included = new.into_iter().flat_map(|block| &block.transactions);
         self.shared.send_outcomes(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
         self.shared.report_dropped(dropped);
-        if self.head().header.number.is_multiple_of(CLEANUP_INTERVAL_BLOCKS) {
-            let mut waiting = self.shared.waiting.lock();
-            waiting.retain(|_, clients| clients.iter().any(|client| !client.is_closed()));
-        }
         Ok(())
     }
 

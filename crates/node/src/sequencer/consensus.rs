@@ -2,18 +2,13 @@
 
 use std::sync::Arc;
 
-use alloy_consensus::transaction::Recovered;
 use alloy_eips::BlockNumHash;
-use alloy_primitives::{Address, B256, Bytes};
-use warpline_primitives::Transaction;
+use alloy_primitives::{Address, B256};
 use warpline_replay::pipeline;
 use warpline_storage::StorageError;
 
-use super::{Builder, Outcome, Sequencer, Stopped};
-use crate::{
-    Arrival, BlockAttributes, BuildError, Finality, ImportError, Imported, NewBlock,
-    chain::BuildLimits, pool::PooledTransaction,
-};
+use super::{Builder, Outcome, Sequencer, Shared, Stopped, sender_account};
+use crate::{Arrival, Finality, ImportError, Imported, pool::PooledTransaction};
 
 /// The blocks that a consensus client has chosen, by their hashes.
 #[derive(Clone, Copy, Debug)]
@@ -57,19 +52,22 @@ impl From<StorageError> for ChooseError {
     }
 }
 
-impl Sequencer {
+impl Shared {
     /// Fills in the senders that the mempool has already recovered.
     pub(crate) fn with_pooled_senders(&self, mut arrival: Arrival) -> Arrival {
         let block = &mut arrival.incoming.block;
-        let known: Vec<_> = self.with_pool(|pool| {
-            let pooled = block.transactions.iter().map(|tx| pool.get(tx.inner().tx_hash()));
-            pooled.map(|pooled| pooled.map_or(Address::ZERO, |tx| tx.sender())).collect()
-        });
+        let pool = self.pool.lock();
+        let pooled = block.transactions.iter().map(|tx| pool.get(tx.inner().tx_hash()));
+        let known: Vec<_> =
+            pooled.map(|pooled| pooled.map_or(Address::ZERO, |tx| tx.sender())).collect();
+        drop(pool);
         pipeline::name_senders(block, &known);
         arrival
     }
+}
 
-    /// Runs a task that may move the head. Removed transactions return to the mempool even if the caller has left.
+impl Sequencer {
+    /// Runs a task that may move the head to a block of Osaka.
     pub(crate) async fn run_choice<T: Send + 'static>(
         &self,
         task: impl FnOnce(&mut Builder) -> T + Send + 'static,
@@ -77,30 +75,10 @@ impl Sequencer {
         let sequencer = self.clone();
         self.run(move |builder| {
             let result = task(builder);
-            sequencer.take_back(std::mem::take(&mut builder.removed));
-            if let Some(finalized) = sequencer.shared.reader.finality().finalized(u64::MAX) {
-                sequencer.shared.limbo.lock().finalize(finalized);
-            }
             sequencer.convert_blobs();
             result
         })
         .await
-    }
-
-    /// Returns transactions to the mempool, which drops those that are invalid on the new branch.
-    fn take_back(&self, removed: Vec<Recovered<Transaction>>) {
-        if removed.is_empty() {
-            return;
-        }
-        let rules = self.rules();
-        let pooled = removed.into_iter().filter_map(|tx| {
-            if !tx.is_eip4844() {
-                return Some(PooledTransaction::recovered(tx, &rules));
-            }
-            let blobs = self.shared.limbo.lock().take(tx.tx_hash())?;
-            Some(PooledTransaction::recovered(tx, &rules).map(|it| it.with_sidecar(blobs)))
-        });
-        self.insert(pooled.collect(), false);
     }
 }
 
@@ -148,23 +126,51 @@ impl Builder {
                 .ok_or(ChooseError::NoAncestor(*hash))?;
         }
         let removed = self.chain.transactions_left_for(choice.head)?;
-        self.shared.record_return(&removed);
-        let Some(change) = self.chain.choose(choice.head, Some(finals))? else {
+        let returning = self.shared.pool.expect_return(removed);
+        let moved = self.move_head(choice.head, finals, returning);
+        self.shared.pool.end_return();
+        moved
+    }
+
+    /// Makes block `head` the head. The `returning` transactions are those of the removed blocks.
+    fn move_head(
+        &mut self,
+        head: B256,
+        finals: [BlockNumHash; 2],
+        returning: Vec<Arc<PooledTransaction>>,
+    ) -> Result<Chosen, ChooseError> {
+        let before = self.head().header.number;
+        let Some(change) = self.chain.choose(head, Some(finals))? else {
             return Ok(Chosen::Unknown);
         };
         self.preview = None;
-        let mut with_blobs = self.shared.pool.lock().with_blobs();
         match change {
             Imported::Known | Imported::SideBranch => {}
-            Imported::Extended => self.update_pool_since(before.head().header.number)?,
+            Imported::Extended => self.update_pool_since(before)?,
             Imported::Reorganised { .. } => {
-                self.removed.extend(removed);
                 self.update_pool(None, Vec::new())?;
+                self.take_back(returning)?;
             }
         }
-        with_blobs.retain(|it| self.shared.pool.lock().get(it.hash()).is_none());
-        self.shared.limbo.lock().add(self.head().header.number, with_blobs);
         Ok(Chosen::Done)
+    }
+
+    /// Returns transactions to the mempool, unless the new branch has used their nonces. Their senders have had
+    /// receipts, so only the limits of the mempool can keep them out.
+    fn take_back(&self, returning: Vec<Arc<PooledTransaction>>) -> Result<(), StorageError> {
+        let state = self.state();
+        let accounts = returning.iter().map(|pooled| sender_account(&state, pooled.sender()));
+        let accounts = accounts.collect::<Result<Vec<_>, _>>()?;
+        let mut pool = self.shared.pool.lock();
+        for (pooled, account) in returning.into_iter().zip(accounts) {
+            pool.restore(pooled, account);
+        }
+        let evicted = pool.trim();
+        drop(pool);
+        let reason =
+            |pooled: &Arc<PooledTransaction>| (*pooled.hash(), super::POOL_WAS_FULL.to_owned());
+        self.shared.report_dropped(evicted.iter().map(reason).collect());
+        Ok(())
     }
 
     /// Tells the mempool about new blocks.
@@ -180,39 +186,5 @@ impl Builder {
             self.shared.send_outcomes(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
         }
         self.update_pool(None, Vec::new())
-    }
-
-    /// Builds a child of the head from `candidates`, without changing the chain. Returns the block
-    /// and the RLP of its access list (EIP-7928). Transactions that are invalid leave the mempool.
-    ///
-    /// `slot` is the number that the consensus client has chosen. The chain keeps the block's result only if it
-    /// `is_better`.
-    ///
-    /// # Errors
-    /// Fails if the block cannot be built.
-    pub(crate) fn propose_if(
-        &mut self,
-        (attributes, slot): (BlockAttributes, Option<u64>),
-        candidates: &[Arc<PooledTransaction>],
-        limits: BuildLimits<'_>,
-        is_better: impl FnOnce(&NewBlock) -> bool,
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        let attributes = BlockAttributes { extra_data: self.extra_data.clone(), ..attributes };
-        let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let proposed =
-            self.chain.propose_if((attributes, slot), transactions, limits, is_better)?;
-        self.drop_invalid(&proposed.0, candidates);
-        Ok(proposed)
-    }
-
-    /// Builds a child of the head, and changes neither the chain nor the mempool.
-    pub(crate) fn dry_run(
-        &mut self,
-        attributes: BlockAttributes,
-        slot: Option<u64>,
-        candidates: &[Arc<PooledTransaction>],
-    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
-        let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        self.chain.dry_run((attributes, slot), transactions)
     }
 }

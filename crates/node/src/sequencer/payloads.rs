@@ -228,7 +228,7 @@ impl Builder {
 impl Sequencer {
     /// Follows the choice of a consensus client. `Err` has the reason why the head is not valid.
     ///
-    /// Transactions of removed blocks return to the mempool. One with blobs returns only if it has come from there.
+    /// Transactions of removed blocks [return](crate::pool::Mempool::expect_return) to the mempool.
     pub(crate) async fn follow(
         &self,
         choice: ForkChoice,

@@ -78,7 +78,6 @@ impl Shared {
     /// Tells the waiting clients why transactions have left the mempool. A development node also
     /// prints it.
     pub(super) fn report_dropped(&self, dropped: Vec<(B256, String)>) {
-        self.record_removal(dropped.iter().map(|(hash, _)| *hash));
         if !self.follows_geth() {
             let line =
                 |(hash, reason): &(_, _)| format!("transaction {hash} was dropped: {reason}");

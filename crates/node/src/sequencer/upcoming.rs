@@ -163,8 +163,7 @@ impl Builder {
         pool.update(&self.head_fees(), []);
         for transaction in transactions {
             let account = sender_account(&state, transaction.sender())?;
-            // The mempool had room for these transactions before.
-            let _ = pool.put_back(transaction, account);
+            pool.restore(transaction, account);
         }
         let is_removed = |it: &&Arc<PooledTransaction>| pool.get(it.hash()).is_none();
         let removed: Vec<_> = before.iter().filter(is_removed).map(|it| *it.hash()).collect();

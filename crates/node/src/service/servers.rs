@@ -81,19 +81,16 @@ async fn measure_tables(database: Database) {
     }
 }
 
-/// Updates the gauges, and compacts the mempool journal. After the node has caught up, it also
-/// restores the saved mempool and ends a quarantine. `has_source` is as [`quarantine::has_source`] says.
+/// Updates the gauges, and maintains the mempool. After the node has caught up, it also ends a quarantine. `has_source`
+/// is as [`quarantine::has_source`] says.
 pub(super) async fn maintain(sequencer: &Sequencer, has_source: bool) -> Infallible {
     loop {
         let sequencer = sequencer.clone();
         let maintain = move || {
             chain_metrics::node(&sequencer.shared.reader, sequencer.clock().now());
             sequencer.with_pool(chain_metrics::pool);
-            sequencer.save_pool(false);
+            sequencer.maintain_mempool();
             let reader = &sequencer.shared.reader;
-            if let Some(directory) = reader.database().path().parent() {
-                sequencer.restore_pool_if_due(directory);
-            }
             if let Err(error) = quarantine::review(reader, has_source) {
                 tracing::error!(%error, "cannot end the quarantine");
             }

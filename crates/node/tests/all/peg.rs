@@ -214,7 +214,8 @@ async fn an_agreed_block_is_void_only_if_its_credits_are_wrong() {
         Sequencer::start(bound(None, &bitcoin), SequencerConfig::default()).unwrap();
     let apply = async |credits| {
         let block = make(&mut open(None, false), credits);
-        sequencer.run(|builder| builder.apply(block.into())).await.unwrap()
+        let rlp = warpline_node::encode_block(&block.block);
+        sequencer.run(move |builder| builder.apply(&rlp)).await.unwrap()
     };
     assert!(matches!(apply(credits(1, 1)).await, Ok(Verdict::Void(_))));
     refused(apply(credits(0, 2)).await, "too new");

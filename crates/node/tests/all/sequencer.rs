@@ -12,8 +12,8 @@ use serde_json::json;
 use warpline_chain::MAX_BLOCK_RLP_LEN;
 use warpline_engine::EngineConfig;
 use warpline_node::{
-    BlockAttributes, Builder, Chain, ChainOptions, ChainSource, ChainView, Imported, IncomingBlock,
-    Mining, NewBlock, Outcome, Publish, Sequencer, SequencerConfig, Verdict, encode_block,
+    Builder, Chain, ChainOptions, ChainSource, ChainView, Imported, IncomingBlock, Mining,
+    NewBlock, Outcome, Sequencer, SequencerConfig, Verdict, encode_block,
     pool::{PoolLimits, WaitsFor},
 };
 use warpline_primitives::{RecoveredBlock, StateSource as _};
@@ -93,7 +93,7 @@ fn run<T: Send + 'static>(
 fn mine(sequencer: &Sequencer, timestamp: u64) -> NewBlock {
     run(sequencer, move |builder| {
         builder.clock.set_next(timestamp);
-        builder.mine(Publish::Always).unwrap()
+        builder.mine().unwrap()
     })
 }
 
@@ -159,14 +159,9 @@ fn an_invalid_transaction_leaves_the_pool_and_its_client_gets_the_reason() {
     let other = signed(1, 0, |transaction| transaction.value = U256::ZERO);
     let other = sequencer.decode(&[other]).remove(0).unwrap();
     run(&sequencer, |builder| {
-        let attributes = BlockAttributes {
-            timestamp: 1,
-            gas_limit: builder.next_gas_limit(),
-            ..BlockAttributes::default()
-        };
         // The block contains another transaction with the same nonce.
         let candidates = [vec![Arc::new(other)], builder.candidates()].concat();
-        builder.build(attributes, &candidates, Publish::Always).unwrap();
+        builder.mine_with(&candidates).unwrap();
     });
     let outcome = added.outcome.unwrap().blocking_recv().unwrap();
     let Outcome::Dropped(reason) = outcome else { panic!("included") };
@@ -269,8 +264,8 @@ fn blocks_wait_until_the_machines_agree() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let next = || Arc::unwrap_or_clone(runtime.block_on(leader.next_block()).unwrap());
     let apply = |sequencer: &Sequencer, block: &RecoveredBlock| {
-        let incoming = IncomingBlock { block: block.clone(), encoded_len: None };
-        run(sequencer, |builder| builder.apply(incoming.into())).unwrap()
+        let rlp = encode_block(block);
+        run(sequencer, move |builder| builder.apply(&rlp)).unwrap()
     };
     let head = |sequencer: &Sequencer| run(sequencer, |builder| builder.head().header.number);
 
@@ -318,8 +313,8 @@ fn the_execution_recovers_the_senders_that_the_pool_lacks() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let block = runtime.block_on(leader.next_block()).unwrap();
     let apply = |block: &RecoveredBlock| {
-        let arrival = follower.arrival_of(&encode_block(block)).unwrap();
-        run(&follower, |builder| builder.apply(arrival)).unwrap()
+        let rlp = encode_block(block);
+        run(&follower, move |builder| builder.apply(&rlp)).unwrap()
     };
     let mut forged = RecoveredBlock::clone(&block);
     let last = forged.transactions[79].inner_mut();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use warpline_calls::CallRule;
 
-use super::{Entry, HeadFees, Pool, PoolError, PooledTransaction, Sender};
+use super::{Change, Entry, Exit, HeadFees, Pool, PoolError, PooledTransaction, Sender};
 
 impl Pool {
-    /// Limits the memory for blobs. They are large, so a strict pool takes a transaction with blobs
+    /// Blobs are large, so a strict pool takes a transaction with blobs
     /// only if the next block can contain it.
     pub(super) fn check_blobs(
         &self,
@@ -16,10 +16,6 @@ impl Pool {
     ) -> Result<(), PoolError> {
         let (address, nonce, bid) = (transaction.sender(), transaction.nonce(), transaction.bid());
         let Some(cap) = bid.blob_fee_cap else { return Ok(()) };
-        let replaced = sender.get(nonce).map_or(0, |old| old.transaction.sidecar_len());
-        if self.blob_bytes - replaced + transaction.sidecar_len() > self.limits.blob_bytes {
-            return Err(PoolError::Full);
-        }
         if !self.limits.strict {
             return Ok(());
         }
@@ -39,25 +35,24 @@ impl Pool {
         Ok(())
     }
 
-    /// The transactions with blobs, those of each sender in order of their nonces.
+    /// The transactions with blobs, the oldest first.
     pub fn with_blobs(&self) -> Vec<Arc<PooledTransaction>> {
-        if self.blob_bytes == 0 {
-            return Vec::new();
-        }
-        let mut all: Vec<_> =
-            self.hashes.values().filter(|it| it.sidecar().is_some()).cloned().collect();
-        all.sort_unstable_by_key(|it| (it.sender(), it.nonce()));
-        all
+        self.with_blobs.values().cloned().collect()
     }
 
     /// Puts `transaction` in the place of the one with its hash, if that still waits. Only their proofs may differ.
     pub fn exchange(&mut self, transaction: Arc<PooledTransaction>) {
         let Some(sender) = self.senders.get(&transaction.sender()) else { return };
         let account = sender.account;
-        if let Some(arrival) = sender.get(transaction.nonce()).map(|it| it.arrival)
-            && self.remove(transaction.hash()).is_some()
-        {
-            self.place(Entry { transaction, arrival }, account);
+        // For the store, the transaction neither leaves nor arrives again.
+        let changes = self.changes.take();
+        let old = self.remove_for(transaction.hash(), Exit::Dropped);
+        if let Some(Entry { arrival, .. }) = old {
+            self.place(Entry { transaction: Arc::clone(&transaction), arrival }, account);
+        }
+        self.changes = changes;
+        if old.is_some() {
+            self.record(|| Change::NewProofs(transaction));
         }
     }
 }

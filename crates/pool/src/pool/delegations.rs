@@ -1,7 +1,7 @@
 //! Limits for accounts that delegate to a contract (EIP-7702).
 //!
 //! Any transaction can spend the funds of such an account, and invalidate all its waiting
-//! transactions at once. So the pool keeps only one of them. The same holds for accounts that a
+//! transactions at once. So by default the pool keeps only one of them. The same holds for accounts that a
 //! waiting transaction delegates. Geth and Reth have the same limits.
 
 use super::{Pool, PoolError, PooledTransaction, Sender, SenderCode};
@@ -17,16 +17,16 @@ impl Pool {
         let is_delegated = sender.account.code == SenderCode::Delegation
             || self.authorities.contains_key(&address);
         if is_delegated && sender.get(found).is_none() {
-            if sender.len() > 0 {
+            if sender.len() >= self.limits.per_delegated_sender {
                 return Err(PoolError::DelegatedSender(address));
             }
-            let expected = sender.account.nonce;
+            let expected = sender.end();
             if found != expected {
                 return Err(PoolError::DelegatedGap { expected, found });
             }
         }
         let busy = transaction.authorities.iter().find(|authority| {
-            self.senders.get(*authority).is_some_and(|authority| authority.len() > 1)
+            self.senders.get(*authority).map_or(0, Sender::len) > self.limits.per_delegated_sender
         });
         busy.map_or(Ok(()), |authority| Err(PoolError::BusyAuthority(*authority)))
     }

@@ -6,12 +6,16 @@
 //!
 //! Entries of the heap are not removed when a sender changes. An entry counts only if it still
 //! describes its sender, and each change adds a new one.
+//!
+//! The room for blobs has the same rule, among the senders that have blobs.
 
 use std::{cmp::Reverse, sync::Arc};
 
 use alloy_primitives::Address;
 
-use super::{Bid, Entry, Order, Pool, PoolError, PooledTransaction, Sender, SenderAccount};
+use super::{
+    Bid, Entry, Exit, Order, Pool, PoolError, PoolLimits, PooledTransaction, Sender, SenderAccount,
+};
 
 /// The last transaction of a sender. The greatest victim leaves first: the one with the lowest
 /// worth, and of equal ones the newest.
@@ -33,20 +37,57 @@ pub(super) enum Worth {
     Tip(u128),
 }
 
+/// The most that a pool may hold after an eviction.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Room {
+    transactions: usize,
+    bytes: usize,
+    blob_bytes: usize,
+}
+
 impl Pool {
-    /// Drops transactions until the pool is within its limits, and returns them. `replaced` is the
-    /// transaction that the newest one has replaced, if any.
+    /// A pool that was [restored](Self::restore) beyond its limits does not grow. But a newcomer evicts only for itself,
+    /// so lower limits after a restart drop nothing that was accepted.
+    pub(super) fn room_for_newcomer(&self) -> Room {
+        Room {
+            transactions: self.limits.transactions.max(self.hashes.len()),
+            bytes: self.limits.bytes.max(self.bytes),
+            blob_bytes: self.limits.blob_bytes.max(self.blob_bytes),
+        }
+    }
+
+    /// Drops transactions until the pool is within its limits, and returns them.
+    pub fn trim(&mut self) -> Vec<Arc<PooledTransaction>> {
+        let PoolLimits { transactions, bytes, blob_bytes, .. } = self.limits;
+        let mut evicted = Vec::new();
+        while let Some(victim) = self.worst_beyond(Room { transactions, bytes, blob_bytes })
+            && let Some((entry, _)) = self.drop_last(victim)
+        {
+            evicted.push(entry.transaction);
+        }
+        evicted
+    }
+
+    /// Drops transactions until the pool fits into `room`, and returns them. The newest transaction is of `newcomer`,
+    /// and has taken the place of `replaced`.
     ///
     /// # Errors
     /// If the newest transaction is worth less than the others. Then it is not in the pool, and all
     /// others are.
     pub(super) fn make_room(
         &mut self,
+        room: Room,
+        newcomer: Address,
         replaced: Option<&Entry>,
     ) -> Result<Vec<Arc<PooledTransaction>>, PoolError> {
         let mut dropped = Vec::new();
-        while self.hashes.len() > self.limits.transactions || self.bytes > self.limits.bytes {
-            let Some((entry, account)) = self.drop_worst() else { break };
+        // A missing nonce pushes out the last transaction of a sender at its limit.
+        if replaced.is_none() && self.senders[&newcomer].len() > self.limits.per_sender {
+            dropped.extend(self.drop_last(newcomer));
+        }
+        while let Some(victim) = self.worst_beyond(room)
+            && let Some((entry, account)) = self.drop_last(victim)
+        {
             if entry.arrival < self.arrivals {
                 dropped.push((entry, account));
                 continue;
@@ -60,14 +101,22 @@ impl Pool {
         Ok(dropped.into_iter().map(|(entry, _)| entry.transaction).collect())
     }
 
-    /// Removes the transaction that is worth least, and returns it with its sender's account.
-    fn drop_worst(&mut self) -> Option<(Entry, SenderAccount)> {
-        let victim = self.worst()?;
-        let sender = self.senders.get(&victim)?;
-        let (account, nonce) = (sender.account, sender.last()?.transaction.nonce());
-        let entry = self.change(victim, |sender| sender.remove(nonce))?;
-        self.forget(&entry.transaction);
-        Some((entry, account))
+    /// Removes the last transaction of a sender, and returns it with the sender's account.
+    fn drop_last(&mut self, address: Address) -> Option<(Entry, SenderAccount)> {
+        let sender = self.senders.get(&address)?;
+        let account = sender.account;
+        let hash = *sender.last()?.transaction.hash();
+        Some((self.remove_for(&hash, Exit::Dropped)?, account))
+    }
+
+    /// The sender that must give up its last transaction; `None` if the pool fits into `room`.
+    fn worst_beyond(&mut self, room: Room) -> Option<Address> {
+        if self.blob_bytes > room.blob_bytes {
+            let victims = self.with_blobs.values().filter_map(|blobs| self.victim(blobs.sender()));
+            return victims.max().map(|victim| victim.sender);
+        }
+        let is_full = self.hashes.len() > room.transactions || self.bytes > room.bytes;
+        if is_full { self.worst() } else { None }
     }
 
     /// The sender whose last transaction is worth least.

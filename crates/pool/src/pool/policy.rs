@@ -9,7 +9,7 @@ use std::sync::Arc;
 use alloy_primitives::B256;
 use warpline_calls::CallRule;
 
-use super::{HeadFees, Pool, PoolError, PooledTransaction, Sender, SenderAccount, WaitsFor};
+use super::{HeadFees, Pool, PooledTransaction, Sender, SenderAccount, WaitsFor};
 
 /// Rules that make a pool refuse at once what it would otherwise keep waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,27 +66,6 @@ impl Pool {
             return Err(CallRule::Funds { address, have, want });
         }
         Ok(())
-    }
-
-    /// Adds a transaction of a snapshot, even if the fees have risen since it arrived.
-    pub fn put_back(
-        &mut self,
-        transaction: Arc<PooledTransaction>,
-        account: Option<SenderAccount>,
-    ) -> Result<(), PoolError> {
-        let policy = self.policy;
-        self.policy = policy.map(|it| Policy { checks_costs: false, checks_fees: false, ..it });
-        let inserted = self.insert(transaction, account);
-        self.policy = policy;
-        inserted.map(drop)
-    }
-
-    /// All transactions, the oldest first.
-    pub fn in_order_of_arrival(&self) -> Vec<Arc<PooledTransaction>> {
-        let entries = self.senders.values().flat_map(|sender| sender.run().chain(sender.queued()));
-        let mut entries: Vec<_> = entries.collect();
-        entries.sort_unstable_by_key(|entry| entry.arrival);
-        entries.into_iter().map(|entry| Arc::clone(&entry.transaction)).collect()
     }
 
     /// The later pending transactions of the same sender, if they leave the pool with this one, as in anvil.

@@ -4,6 +4,7 @@ mod accepted;
 mod decoding;
 mod hostile;
 mod model;
+mod stored;
 mod waiting;
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::{
-    Chain, ChainOptions, Clock, History, Snapshot, encode_block, forget_transactions,
+    Chain, ChainOptions, Clock, History, Snapshot, encode_block, pool::forget_transactions,
 };
 use warpline_storage::Durability;
 use warpline_terminal::{Printer, SUCCESS, counted, sync_folder};

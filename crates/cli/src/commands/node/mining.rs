@@ -34,6 +34,10 @@ pub(super) struct MiningArgs {
     /// Maximum number of transactions of one account [default: 1024].
     #[arg(long = "txpool.max-account-slots", value_name = "N", requires = "builder")]
     max_account_slots: Option<NonZeroUsize>,
+    /// Maximum number of transactions of an account that delegates to a contract (EIP-7702). Any transaction can spend
+    /// its funds, and so invalidate all of them at no cost [default: 1].
+    #[arg(long = "txpool.max-delegated-slots", value_name = "N", requires = "builder")]
+    max_delegated_slots: Option<NonZeroUsize>,
     /// Maximum size of all transactions without their blobs, in MiB [default: 64].
     #[arg(long = "txpool.max-size", value_name = "MIB", requires = "builder")]
     max_size: Option<NonZeroU32>,
@@ -63,6 +67,9 @@ impl MiningArgs {
         PoolLimits {
             transactions: self.max_count.map_or(usual.transactions, NonZeroUsize::get),
             per_sender: self.max_account_slots.map_or(usual.per_sender, NonZeroUsize::get),
+            per_delegated_sender: self
+                .max_delegated_slots
+                .map_or(usual.per_delegated_sender, NonZeroUsize::get),
             bytes: self.max_size.map_or(usual.bytes, bytes),
             blob_bytes: self.max_blob_size.map_or(usual.blob_bytes, bytes),
             queue_time: self.lifetime.unwrap_or(usual.queue_time),

@@ -184,3 +184,58 @@ fn the_log_names_a_peer_that_is_the_node_itself_or_of_another_chain() {
     let warnings: String = log.filter(|it| it.contains("cannot relay")).take(2).collect();
     assert!(warnings.contains("this node itself") && warnings.contains("chain id 8"), "{warnings}");
 }
+
+#[test]
+fn a_node_whose_client_repeats_an_old_head_denies_no_final_payment() {
+    let folder = TempDir::new().unwrap();
+    let proposer = Driven::start(folder.path(), "proposer", &[]);
+    let old = proposer.make_chain(1).remove(0);
+    let url = format!("http://{}", proposer.node.http);
+    let node = Driven::start(folder.path(), "node", &["--follow", &url]);
+    assert_eq!(node.send(&old), "VALID");
+    let lookup = |head: &Value| {
+        assert_eq!(node.choose(head, None), "VALID");
+        node.node.call("eth_getTransactionReceipt", &json!([B256::ZERO]))
+    };
+    assert_eq!(lookup(&old).get("result"), Some(&Value::Null));
+    let later = proposer.make(&old["blockHash"], 24);
+    assert_eq!(proposer.choose(&later, Some(&later)), "VALID");
+    retry(|| match lookup(&old) {
+        answer if answer["error"]["code"] == -32005 => Ok(()),
+        answer => Err(answer.to_string()),
+    });
+    assert_eq!(node.send(&later), "VALID");
+    retry(|| match lookup(&later) {
+        answer if answer.get("result") == Some(&Value::Null) => Ok(()),
+        answer => Err(answer.to_string()),
+    });
+}
+
+#[test]
+fn the_engine_api_works_while_the_public_port_is_saturated() {
+    let folder = TempDir::new().unwrap();
+    let options = [
+        "--rpc.threads=1",
+        "--rpc.max-waiting=1",
+        "--rpc.evm-timeout=3600",
+        "--rpc.gascap=1000000000000000",
+    ];
+    let node = Driven::start(folder.path(), "node", &options);
+    node.make_chain(1);
+    let endless = json!([{"input": "0x5b5f56", "gas": "0xffffffffffffff"}]);
+    let (refusals, refused) = std::sync::mpsc::channel();
+    // One call runs, one waits, and the third is refused. The others end with the node.
+    for _ in 0..3 {
+        let body = json!({"jsonrpc": "2.0", "id": 1, "method": "eth_call", "params": endless});
+        let body = body.to_string();
+        let mut socket = std::net::TcpStream::connect(&node.node.http).unwrap();
+        let head = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+        write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        let refusals = refusals.clone();
+        thread::spawn(move || refusals.send(BufReader::new(socket).lines().next()));
+    }
+    refused.recv().unwrap();
+    assert_eq!(node.call("eth_call", &json!([{"to": Address::ZERO}])), "0x");
+    node.make(&node.hash("latest"), 24);
+    assert!(refused.try_recv().is_err(), "the public calls still hold their thread");
+}

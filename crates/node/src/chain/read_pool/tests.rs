@@ -8,7 +8,7 @@ use warpline_storage::Database;
 use warpline_testkit::Key;
 
 use super::*;
-use crate::{BlockAttributes, Chain, ChainOptions, ChainSource, IncomingBlock, Publish};
+use crate::{BlockAttributes, Chain, ChainOptions, ChainSource, IncomingBlock};
 
 const SENDERS: u8 = 70;
 const CONTRACT: Address = Address::repeat_byte(0xc0);
@@ -59,7 +59,7 @@ fn build(chain: &mut Chain) -> IncomingBlock {
     });
     let attributes =
         BlockAttributes { timestamp: 1, gas_limit: 30_000_000, ..BlockAttributes::default() };
-    let new = chain.build(attributes, calls.collect(), Budget::default(), Publish::Always).unwrap();
+    let new = chain.build(attributes, calls.collect(), Budget::default()).unwrap();
     assert_eq!(chain.view.state().storage(CONTRACT, U256::ZERO).unwrap(), U256::from(1 + SENDERS));
     IncomingBlock { block: Arc::unwrap_or_clone(new.block), encoded_len: None }
 }

@@ -346,7 +346,9 @@ impl Shared {
                 state.due = Some(Instant::now());
             }
             Err(failure) => {
-                tracing::error!(error = %failure, "blocks cannot be written, restart the node");
+                let advice =
+                    if failure.is_lack_of_room() { "make room" } else { "restart the node" };
+                tracing::error!(error = %failure, "blocks cannot be written, {advice}");
                 state.failure = Some(Arc::new(failure));
                 state.due = None;
             }

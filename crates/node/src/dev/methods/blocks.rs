@@ -15,7 +15,7 @@ use super::{
     Argument, ArgumentError, Call, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
     time::{MAX_TIMESTAMP_S, set_next},
 };
-use crate::{BuildError, Builder, Mining, Publish, rpc::methods::fees};
+use crate::{BuildError, Builder, Mining, rpc::methods::fees};
 
 /// The largest number of blocks in one call.
 const MAX_BLOCKS: u64 = 1_000_000;
@@ -110,7 +110,7 @@ fn mine_slice(
             }
             Spacing::Between(_) | Spacing::Clock => {}
         }
-        hashes.push(builder.mine(Publish::Always)?.block.hash);
+        hashes.push(builder.mine()?.block.hash);
     }
     Ok(hashes)
 }

@@ -8,7 +8,6 @@ mod terms;
 
 use std::{
     collections::VecDeque,
-    num::NonZeroUsize,
     ops::RangeInclusive,
     panic::resume_unwind,
     sync::{
@@ -201,7 +200,7 @@ impl<'c> Search<'c> {
             }
             Ok(collector.entries)
         };
-        let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let cores = self.call.context().engine.threads();
         let threads = (wanted.len() / BLOCKS_PER_THREAD).min(cores).min(self.max_threads);
         let entries = on_threads(threads, work)?;
         let blocks = match (numbers.get(progress.into_inner().0), self.order) {

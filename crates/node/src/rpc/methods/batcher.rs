@@ -1,5 +1,5 @@
 //! Batches the transactions of concurrent requests. A batch shares the SIMD recovery of senders,
-//! the mempool's lock and one write to the mempool's journal on disk.
+//! the mempool's lock and one write to the mempool's file.
 //!
 //! There is no timer. One task drains the queue, and later transactions gather while it works. So a
 //! lone transaction starts at once, and batches grow with the load.

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use alloy_primitives::{B256, Bytes};
 use alloy_rpc_types_engine::PayloadAttributes;
+use warpline_engine::Budget;
 
 use super::{
     Json, Node, Registry, RpcError,
     engine::{Envelope, block_attributes},
 };
-use crate::{AddError, Builder};
+use crate::{AddError, Builder, chain::Destiny};
 
 pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("testing_buildBlockV1", build);
@@ -45,12 +46,14 @@ async fn build(
         if builder.chain().signs_next() {
             return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
         }
-        let slot = attributes.slot_number;
         let mut attributes = block_attributes(&attributes, builder.next_gas_limit());
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();
         let candidates = candidates.unwrap_or_else(|| builder.candidates_at(attributes.timestamp));
-        let (new, list) = builder.dry_run(attributes, slot, &candidates)?;
+        let sealed =
+            builder.seal(attributes, &candidates, Budget::default(), None, Destiny::Proposal)?;
+        let list = sealed.access_list();
+        let new = sealed.new;
         match new.skipped.first().filter(|_| is_given) {
             None => Ok((new, list, candidates)),
             Some(skipped) => Err(RpcError::NotIncluded(skipped.reason.to_string())),

@@ -1,6 +1,6 @@
 //! The data that methods work with.
 
-use std::{num::NonZeroUsize, sync::Arc, thread};
+use std::sync::Arc;
 
 use alloy_eips::BlockId;
 use warpline_calls::TraceMemory;
@@ -75,6 +75,8 @@ pub(crate) struct Node {
     pub(super) submissions: RecentHashes,
     /// Transactions that peers have offered.
     pub(super) offers: RecentHashes,
+    /// The transactions that a follower has passed on to its sequencer.
+    pub(super) forwarded: RecentHashes,
     pub(super) lookups: OpenLookups,
     /// Batches the transactions of callers that do not wait for the block.
     pub(super) batcher: Arc<Batcher<Submission>>,
@@ -101,7 +103,7 @@ impl Node {
         let threads = match limits.threads {
             // Most threads of a fork wait for the upstream node, and must not starve local calls.
             0 if context.forker.is_some() => FORK_THREADS,
-            0 => 2 * thread::available_parallelism().map_or(1, NonZeroUsize::get),
+            0 => 2 * context.engine.threads(),
             threads => threads,
         };
         let memory = ClientMemory::new(&limits);
@@ -111,6 +113,7 @@ impl Node {
             addresses: LazyAddressIndex::default(),
             submissions: RecentHashes::default(),
             offers: RecentHashes::default(),
+            forwarded: RecentHashes::default(),
             lookups: OpenLookups::default(),
             batcher: Batcher::new(),
             awaited_batcher: Batcher::new(),

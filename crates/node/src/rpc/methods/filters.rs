@@ -250,17 +250,14 @@ fn poll(call: &Call, (id,): (String,)) -> Answer {
         logs::max_logs(call.limits())
     };
     let blocks = if matches!(kind, Kind::Logs(..)) { u64::MAX } else { MAX_BLOCKS_PER_POLL };
-    let mut limits = ReportLimits { blocks, logs };
+    let mut limits = ReportLimits { blocks, logs, most_logs: ReportLimits::MOST_LOGS };
     loop {
         let report = report(call, &kind, &position, limits)?;
         match report.changes.to_json(call) {
             Err(Fault::Rpc(RpcError::ResponseTooBig { .. }))
-                if limits.blocks > 1 || limits.logs > 1 =>
+                if limits.blocks > 1 || limits.logs > 1 || limits.most_logs > 1 =>
             {
-                // Halving starts from the actual number of results, because the configured limit
-                // may be much higher.
-                limits.logs = limits.logs.min(report.changes.len());
-                limits = limits.halved();
+                limits = limits.halved(report.changes.len());
                 if limits.logs <= 1 {
                     limits.blocks = limits.blocks.min(MAX_BLOCKS_PER_POLL);
                 }

@@ -38,6 +38,15 @@ pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     )
 }
 
+/// Returns a transaction that this follower has forwarded, while the sequencer has it.
+pub(super) fn forwarded(call: &Call, hash: B256) -> Option<RpcTransaction> {
+    let sequencer =
+        call.context().block_maker.as_ref().filter(|_| call.node.forwarded.get(hash).is_some())?;
+    let transaction = sequencer.transaction(hash).ok()??;
+    let info = TransactionInfo { hash: Some(hash), ..TransactionInfo::default() };
+    Some(RpcTransaction::from_transaction(transaction, info))
+}
+
 /// Returns a transaction from the mempool's feed of new arrivals, even if it was mined since.
 pub(super) fn announced(
     call: &Call,

@@ -15,6 +15,7 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::RpcError;
+use crate::follow::{ANCESTORS_METHOD, OFFER_METHOD, certificates, range};
 
 /// Maximum time until a deadline. [`Instant`] cannot represent very late times.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -63,8 +64,10 @@ pub(crate) enum Weight {
     Heavy,
     /// Reads for subscriptions.
     Subscription,
-    /// Whole blocks, for indexers and followers.
+    /// Whole blocks, for indexers.
     Blocks,
+    /// The methods for the other nodes of the chain.
+    Peers,
     /// `eth_call`.
     Call,
     /// The gas of a transaction that a wallet is about to send.
@@ -87,7 +90,9 @@ impl Weight {
             "eth_call" => Self::Call,
             "eth_estimateGas" | "eth_createAccessList" => Self::Estimate,
             "eth_getBlockByHash" | "eth_getBlockByNumber" if has("true") => Self::Blocks,
-            crate::follow::range::METHOD | crate::follow::ANCESTORS_METHOD => Self::Blocks,
+            range::METHOD | ANCESTORS_METHOD | OFFER_METHOD => Self::Peers,
+            certificates::GET_METHOD | certificates::SEND_METHOD => Self::Peers,
+            "eth_getTransactionByHash" if is_follower => Self::Upstream,
             "eth_getTransactionCount" if is_follower && has("pending") => Self::Upstream,
             _ => self,
         }
@@ -104,11 +109,11 @@ pub(crate) struct ThreadPool {
 }
 
 impl ThreadPool {
-    /// Creates a pool with `threads` for light methods and for blocks, and half as many for each other kind. At
+    /// Creates a pool with `threads` for light methods, for blocks and for peers, and half as many for each other kind. At
     /// most `max_waiting` calls of each kind wait for a thread.
     pub(super) fn new(threads: usize, max_waiting: usize) -> Self {
         let half = threads.div_ceil(2);
-        let counts = [threads, half, half, threads, half, half, UPSTREAM_THREADS];
+        let counts = [threads, half, half, threads, threads, half, half, UPSTREAM_THREADS];
         Self {
             threads: counts.map(|count| Arc::new(Semaphore::new(count.max(1)))),
             waiting: counts.map(|_| Semaphore::new(max_waiting.clamp(1, Semaphore::MAX_PERMITS))),

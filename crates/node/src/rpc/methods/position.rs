@@ -58,6 +58,8 @@ impl BlockRef {
 pub(super) struct Position {
     /// The last block that was reported.
     pub(super) last: BlockRef,
+    /// The number of that block's matching logs that the client has, unless it has all.
+    logs_of_last: Option<usize>,
     /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain. If that counter
     /// has grown, a removed block that this position needs may be gone.
     losses: u64,
@@ -71,12 +73,17 @@ pub(super) struct Position {
 
 impl Position {
     pub(super) const fn new(last: BlockRef, losses: u64) -> Self {
-        Self { last, losses, reverts: 0, follows_events: false }
+        Self { last, logs_of_last: None, losses, reverts: 0, follows_events: false }
     }
 
     /// Goes to the last block of an event.
     pub(super) const fn advance(&mut self, last: BlockRef) {
         (self.last, self.follows_events) = (last, true);
+    }
+
+    /// Whether the client has the same changes at both positions.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.last == other.last && self.logs_of_last == other.logs_of_last
     }
 
     /// Returns the position at the head.
@@ -103,7 +110,7 @@ impl Position {
             (None, Some(added)) => BlockRef::parent_of(added),
             (None, None) => None,
         };
-        start.filter(|start| *start == self.last)?;
+        start.filter(|start| *start == self.last && self.logs_of_last.is_none())?;
         match (event.removed.last(), event.added.last()) {
             (_, Some(added)) => Some(BlockRef::of(added)),
             (removed, None) => removed.and_then(|removed| BlockRef::parent_of(removed)),
@@ -222,11 +229,22 @@ pub(super) struct ReportLimits {
     pub(super) blocks: u64,
     /// A report has more logs only if they are all in its first block with logs.
     pub(super) logs: usize,
+    /// A report ends after this number of logs, even inside a block.
+    pub(super) most_logs: usize,
 }
 
 impl ReportLimits {
-    pub(super) const fn halved(self) -> Self {
-        Self { blocks: self.blocks.div_ceil(2), logs: self.logs.div_ceil(2) }
+    /// Each part of a block needs a search of the whole block, so the parts are large.
+    pub(super) const MOST_LOGS: usize = 100_000;
+
+    /// The limits for another attempt, after a report with this number of changes was too large.
+    pub(super) fn halved(self, changes: usize) -> Self {
+        let half = |limit: usize| limit.min(changes).div_ceil(2).max(1);
+        Self {
+            blocks: self.blocks.div_ceil(2),
+            logs: half(self.logs),
+            most_logs: half(self.most_logs),
+        }
     }
 }
 
@@ -271,25 +289,55 @@ pub(super) fn new_logs(
 ) -> Result<Report<Vec<rpc::Log>>, RpcError> {
     let Some(path) = ReorgPath::find(call, position)? else { return Ok(Report::empty(position)) };
     let mut changes = Vec::new();
+    let mut logs_of_last = position.logs_of_last;
     for block in &path.removed {
-        if filter.covers(block.block.header.number) {
-            changes.extend(filter.logs_of(&block.block, &block.receipts, true));
+        let is_covered = filter.covers(block.block.header.number);
+        let mut removed = if is_covered {
+            filter.logs_of(&block.block, &block.receipts, true)
+        } else {
+            Vec::new()
+        };
+        removed.truncate(logs_of_last.take().unwrap_or(usize::MAX));
+        // The client loses the last logs first, so that it always has the first ones of the block.
+        let staying = removed.len().saturating_sub(limits.most_logs - changes.len());
+        changes.extend(removed.drain(staying..));
+        if staying > 0 {
+            let position =
+                Position { last: BlockRef::of(block), logs_of_last: Some(staying), ..*position };
+            return Ok(Report { changes, position });
         }
-        if changes.len() >= limits.logs {
+        if changes.len() >= limits.logs.min(limits.most_logs) {
             // The next report starts at the parent, which may be a removed block, too.
             let last = BlockRef::parent_of(block).ok_or(RpcError::UnknownFilter)?;
-            return Ok(Report { changes, position: Position { last, ..*position } });
+            return Ok(Report {
+                changes,
+                position: Position { last, logs_of_last: None, ..*position },
+            });
         }
     }
+    let known = logs_of_last.filter(|_| path.common == position.last);
+    let first = path.common.number + u64::from(known.is_none());
     let last = path.last_block(limits);
-    let max_logs = limits.logs - changes.len();
     let bounds = filter.bounds();
-    let range = (path.common.number + 1).max(*bounds.start())..=last.min(*bounds.end());
-    let found = logs::search(call, &path.view, filter, range, max_logs)?;
-    changes.extend(found.logs);
-    let number = found.stopped_after.map_or(last, |(number, _)| number);
+    let range = first.max(*bounds.start())..=last.min(*bounds.end());
+    let found = logs::search(call, &path.view, filter, range, limits.logs - changes.len())?;
+    let mut added = found.logs;
+    let skipped = known.unwrap_or(0).min(added.len());
+    let end = skipped.saturating_add(limits.most_logs - changes.len());
+    let mut number = found.stopped_after.map_or(last, |(number, _)| number);
+    let mut logs_of_last = None;
+    if added.len() > end {
+        added.truncate(end);
+        let block = added[end - 1].block_number;
+        number = block.unwrap_or(number);
+        logs_of_last = Some(added.iter().rev().take_while(|log| log.block_number == block).count());
+    }
+    changes.extend(added.drain(skipped..));
     let hash = path.view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-    Ok(Report { changes, position: path.position(BlockRef { number, hash }) })
+    Ok(Report {
+        changes,
+        position: Position { logs_of_last, ..path.position(BlockRef { number, hash }) },
+    })
 }
 
 #[cfg(test)]

@@ -186,7 +186,9 @@ async fn forward(
         serde_json::from_str(hash.get()).map_err(|error| RpcError::BlockMaker(error.into()))
     };
     let hashes: Vec<Result<B256, _>> = answers.into_iter().map(hash).collect();
-    node.submissions.record(&node.context.reader.view(), hashes.iter().flatten().copied());
+    let view = node.context.reader.view();
+    node.submissions.record(&view, hashes.iter().flatten().copied());
+    node.forwarded.add(&view, hashes.iter().flatten().copied());
     Ok(hashes)
 }
 

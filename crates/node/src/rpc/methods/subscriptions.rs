@@ -36,7 +36,8 @@ use crate::{
 };
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
-const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
+const REPORT_LIMITS: ReportLimits =
+    ReportLimits { blocks: 256, logs: 1000, most_logs: ReportLimits::MOST_LOGS };
 /// Upper bound on the transactions of a subscription to receipts, as in Geth.
 const MAX_RECEIPT_HASHES: usize = 200;
 /// The time after which a subscription tries again to find memory for its notifications.
@@ -454,13 +455,13 @@ impl Subscription {
             let (topic, position) = (self.topic.clone(), self.position);
             let report =
                 read(&self.node, move |call| topic.report(&call, &position, limits)).await?;
-            let is_complete = report.position.last == self.position.last;
+            let is_complete = report.position.is_same(&self.position);
             let max_bytes = self.node.memory.messages.largest_message();
             if limits.logs == 1 && size_of_all(&report.changes) > max_bytes {
                 return Err(RpcError::ResponseTooBig { max_bytes }.into());
             }
             if !self.client.send(report.changes).await? {
-                limits = ReportLimits { blocks: 1, logs: 1 };
+                limits = ReportLimits { blocks: 1, logs: 1, ..limits };
                 if let Ok(closed) =
                     tokio::time::timeout(MEMORY_RETRY_INTERVAL, self.client.closed()).await
                 {

@@ -50,7 +50,8 @@ impl Subject {
     pub(super) fn of(method: &str) -> Option<Self> {
         let (namespace, name) = method.split_once('_')?;
         Some(match (namespace, name) {
-            ("eth", "getRawBlockRange" | "newBlockFilter") | ("debug", "traceBlock") => {
+            ("eth", "getRawBlockRange" | "awaitRawBlockRange" | "newBlockFilter")
+            | ("debug", "traceBlock") => {
                 return None;
             }
             (

@@ -289,7 +289,7 @@ fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcE
     // other order could miss it in both.
     let pooled = pending::transaction(call, &hash);
     let mined = find_by_hash(call, &call.view(), hash)?.map(into_rpc).transpose()?;
-    Ok(mined.or(pooled))
+    Ok(mined.or(pooled).or_else(|| pending::forwarded(call, hash)))
 }
 
 fn by_index<Id: Into<BlockId>>(

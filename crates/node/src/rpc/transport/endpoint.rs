@@ -229,6 +229,14 @@ impl ApiBuilder<'_> {
         Ok(self.build_api(server_config(&self.config.rpc).ws_only(), offered))
     }
 
+    /// As [`ws`](Self::ws), on the port of the HTTP server. A quiet subscriber never gives its connection up, so an
+    /// eighth of the connections stays free for the node's peers and other HTTP clients.
+    pub(super) fn ws_beside_http(self) -> Result<Api, RegisterMethodError> {
+        let all = self.config.rpc.max_connections;
+        let server = server_config(&self.config.rpc).ws_only().max_connections(all - all / 8);
+        Ok(self.build_api(server, select(self.methods, &self.config.ws.api, true)?))
+    }
+
     /// As [`ws`](Self::ws), without pings. A Unix socket reports a lost client itself.
     #[cfg(unix)]
     pub(super) fn ipc(self) -> Result<Api, RegisterMethodError> {

@@ -28,7 +28,7 @@ use super::{
     token::{Secret, SecretError},
 };
 use crate::{
-    config::{DevServer, Namespace, RpcConfig, RpcLimits},
+    config::{DevServer, RpcConfig},
     dialect::Dialect,
     server_task,
 };
@@ -104,7 +104,8 @@ pub(in crate::rpc) async fn listen(
     }
     let mut bound = Addresses::default();
     if let Some(address) = http_address {
-        let endpoint = endpoint(Some(apis.http()?), shared.map(|_| apis.ws()).transpose()?);
+        let endpoint =
+            endpoint(Some(apis.http()?), shared.map(|_| apis.ws_beside_http()).transpose()?);
         let address = bind(
             http_server(hooks.dialect),
             address,
@@ -177,18 +178,10 @@ pub(in crate::rpc) async fn listen_for_consensus(
     send_batch: &SendBatch,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
-    /// A block of 8 MB, in hexadecimal, with an access list.
-    const MAX_REQUEST_MB: u32 = 64;
     let secret = Secret::open(&config.authrpc.jwtsecret)?;
-    let mut config = config.clone();
-    config.http.api = vec![Namespace::Engine, Namespace::Eth, Namespace::Net, Namespace::Web3];
-    config.ws.api.clone_from(&config.http.api);
-    config.http.page = false;
-    let max_request_size = config.rpc.max_request_size.max(MAX_REQUEST_MB);
-    config.rpc = RpcLimits { max_request_size, ..config.rpc };
-    let apis = ApiBuilder { config: &config, methods, send_batch, stopped, dialect: Dialect::Geth };
+    let apis = ApiBuilder { config, methods, send_batch, stopped, dialect: Dialect::Geth };
     let endpoint =
-        Endpoint::new(&config, Some(apis.http()?), Some(apis.ws()?)).with_jwt_secret(secret);
+        Endpoint::new(config, Some(apis.http()?), Some(apis.ws()?)).with_jwt_secret(secret);
     let files = Arc::new(Semaphore::new(FileShares::current().private_port));
     bind(
         ENGINE_SERVER,
@@ -196,7 +189,7 @@ pub(in crate::rpc) async fn listen_for_consensus(
         Arc::new(endpoint),
         ConnectionLimits {
             files,
-            ..ConnectionLimits::of_clients(&config, &MemoryBudget::unlimited())
+            ..ConnectionLimits::of_clients(config, &MemoryBudget::unlimited())
         },
         stopped,
     )

@@ -112,6 +112,9 @@ impl Driven {
         config.authrpc.jwtsecret = directory.path().join("jwt.hex");
         (config.authrpc.enabled, config.authrpc.port) = (true, 0);
         std::fs::write(&config.authrpc.jwtsecret, hex::encode(SECRET)).unwrap();
+        if let Some(sequencer) = &served.sequencer {
+            sequencer.open_mempool(directory.path()).unwrap();
+        }
         let node = Node::start(served, &config);
         let http = Http::connect(node.server.as_ref().unwrap().authrpc().unwrap());
         Self { node, fork, http, _secret: directory }

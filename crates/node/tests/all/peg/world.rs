@@ -12,9 +12,7 @@ use warpline_chain::{
     PeggedChain,
 };
 use warpline_engine::{Budget, EngineConfig};
-use warpline_node::{
-    BlockAttributes, BuildError, Chain, ChainOptions, ChainSource, IncomingBlock, Publish,
-};
+use warpline_node::{BlockAttributes, BuildError, Chain, ChainOptions, ChainSource, IncomingBlock};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{Database, DatabaseOptions};
 
@@ -199,6 +197,6 @@ pub(crate) fn try_make(
     };
     let decoded = transaction.map(|it| Transaction::decode_2718_exact(&it).unwrap());
     let candidates = Vec::from_iter(decoded.map(|it| it.try_into_recovered().unwrap()));
-    let new = chain.build(attributes, candidates, Budget::default(), Publish::Always)?;
+    let new = chain.build(attributes, candidates, Budget::default())?;
     Ok(IncomingBlock { block: RecoveredBlock::clone(&new.block), encoded_len: None })
 }

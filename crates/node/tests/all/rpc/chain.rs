@@ -11,8 +11,7 @@ use warpline_chain::{
 };
 use warpline_engine::{Budget, Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy};
 use warpline_node::{
-    BlockAttributes, Chain, ChainOptions, ChainReader, IncomingBlock, Publish, Sequencer,
-    SequencerConfig,
+    BlockAttributes, Chain, ChainOptions, ChainReader, IncomingBlock, Sequencer, SequencerConfig,
     event::{self, EventSender},
 };
 use warpline_primitives::{CommitObserver, Receipt, RecoveredBlock, Transaction};
@@ -119,7 +118,7 @@ impl Served {
             let timestamp = 12 * (parent + 1);
             let attributes =
                 BlockAttributes { timestamp, gas_limit: GAS_LIMIT, ..Default::default() };
-            let new = chain.build(attributes, signed, Budget::default(), Publish::Always).unwrap();
+            let new = chain.build(attributes, signed, Budget::default()).unwrap();
             assert!(new.skipped.is_empty(), "{:?}", new.skipped);
         }
         served.sequenced(chain, SequencerConfig::default())

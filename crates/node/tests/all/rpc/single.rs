@@ -2,7 +2,7 @@
 
 use alloy_primitives::{TxKind, U256, hex};
 use serde_json::{Value, json};
-use warpline_node::{Mining, Publish, SequencerConfig};
+use warpline_node::{Mining, SequencerConfig};
 use warpline_testkit::harness::Http;
 
 use super::{
@@ -76,7 +76,7 @@ fn one_transaction_equals_its_part_of_a_new_or_a_stored_block() {
         http.result("eth_sendRawTransaction", &json!([transaction]).to_string());
     }
     let sequencer = node.served.sequencer.as_ref().unwrap();
-    node.runtime.block_on(sequencer.run(|builder| builder.mine(Publish::Always).unwrap())).unwrap();
+    node.runtime.block_on(sequencer.run(|builder| builder.mine().unwrap())).unwrap();
     assert_eq!(compare(&mut http, 1), 21);
     node.served.reader.written(None).unwrap();
     assert_eq!(compare(&mut http, 1), 21);

@@ -1,6 +1,6 @@
 //! How transactions move between pending, queued and gone.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use super::*;
 use crate::WaitsFor;
@@ -100,13 +100,35 @@ fn the_highest_balance_pays_for_the_highest_values() {
 fn queued_transactions_expire() {
     let mut fixture = Fixture::new(PoolLimits::dev());
     fixture.add_all([(1, 0, 1), (1, 2, 1), (2, 1, 1)]);
-    let later = Instant::now() + PoolLimits::dev().queue_time;
-    assert!(fixture.pool.expired(later.checked_sub(Duration::from_secs(60)).unwrap()).is_empty());
+    let later = SystemTime::now() + PoolLimits::dev().queue_time;
+    assert!(fixture.pool.expire(later - Duration::from_secs(60)).is_empty());
     assert_eq!(fixture.pool.counts(), (1, 2));
-    for hash in fixture.pool.expired(later + Duration::from_secs(1)) {
-        fixture.pool.remove(&hash);
-    }
+    assert_eq!(fixture.pool.expire(later + Duration::from_secs(1)).len(), 2);
     assert_eq!(fixture.pool.counts(), (1, 0));
     fixture.pool.clear();
     assert_eq!(fixture.pool.counts(), (0, 0));
+}
+
+#[test]
+fn an_expired_transaction_returns_only_after_its_missing_nonce() {
+    let mut fixture = Fixture::new(PoolLimits::operator());
+    fixture.add_all([(1, 1, 1)]);
+    fixture.pool.expire(SystemTime::now() + 2 * PoolLimits::operator().queue_time);
+    let again = fixture.add(Payment::new(1, 1, 1));
+    assert!(matches!(again, Err(PoolError::Expired { missing: 0 })));
+    fixture.add_all([(1, 0, 1), (1, 1, 1)]);
+    assert_eq!(fixture.candidates(), [(1, 0), (1, 1)]);
+}
+
+#[test]
+fn a_delegated_account_has_as_many_transactions_as_the_operator_allows() {
+    let mut pool = Pool::new(PoolLimits { per_delegated_sender: 3, ..PoolLimits::operator() });
+    let delegated = SenderAccount { code: crate::SenderCode::Delegation, ..account(0, RICH) };
+    let rules = rules(EthereumHardfork::Osaka);
+    let mut add = |nonce| pool.insert(Payment::new(1, nonce, 1).pooled(&rules), Some(delegated));
+    add(0).unwrap();
+    assert!(matches!(add(2), Err(PoolError::DelegatedGap { expected: 1, found: 2 })));
+    add(1).unwrap();
+    add(2).unwrap();
+    assert!(matches!(add(3), Err(PoolError::DelegatedSender(_))));
 }

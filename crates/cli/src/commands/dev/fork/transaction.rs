@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use warpline_engine::Budget;
-use warpline_node::{BlockAttributes, Chain, Publish};
+use warpline_node::{BlockAttributes, Chain};
 use warpline_primitives::Transaction;
 use warpline_replay::ask;
 
@@ -88,7 +88,7 @@ impl PartialBlock {
             parent_beacon_block_root: self.parent_beacon_block_root.unwrap_or_default(),
             ..BlockAttributes::default()
         };
-        let new = chain.build(attributes, candidates, Budget::default(), Publish::Always)?;
+        let new = chain.build(attributes, candidates, Budget::default())?;
         for skipped in new.skipped {
             let (hash, reason) = (hashes[skipped.index], skipped.reason);
             if skipped.index + 1 == hashes.len() {

@@ -16,12 +16,12 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use warpline_engine::Cancellation;
+use warpline_engine::{Budget, Cancellation};
 
 use super::rounds::{Round, Rounds, SHORT, SlowGas};
 use crate::{
     BlockAttributes, BuildError, Builder, NewBlock, Sequencer,
-    chain::BuildLimits,
+    chain::Destiny,
     pool::PooledTransaction,
     rpc::methods::RpcError,
     sequencer::activity::{Activity, Busy},
@@ -89,6 +89,8 @@ impl PayloadJobs {
     ) -> B64 {
         let id = id_of(&attributes, parent);
         let mut improver = self.improver.lock();
+        // A client that asks again after it has fetched the block wants the transactions that have arrived since.
+        self.jobs.lock().retain(|job| job.id != id || !job.progress.lock().is_fetched);
         let job = self.find(id).unwrap_or_else(|| {
             let job = Arc::new(PayloadJob {
                 id,
@@ -214,16 +216,13 @@ impl PayloadJob {
         if !self.progress.lock().rounds.can_improve(&candidates, time) {
             return Ok(());
         }
-        let attributes = block_attributes(&self.attributes, builder.next_gas_limit());
-        let mut limits = BuildLimits { cancellation, ..BuildLimits::default() };
-        limits.budget.deadline = Some(start + time);
-        let is_better = |new: &NewBlock| self.progress.lock().is_improved_by(new);
-        let (new, access_list) = builder.propose_if(
-            (attributes, self.attributes.slot_number),
-            &offered,
-            limits,
-            is_better,
-        )?;
+        let mut attributes = block_attributes(&self.attributes, builder.next_gas_limit());
+        attributes.extra_data = builder.extra_data.clone();
+        let mut budget = Budget::default();
+        budget.deadline = Some(start + time);
+        let sealed = builder.seal(attributes, &offered, budget, cancellation, Destiny::Proposal)?;
+        let new = &sealed.new;
+        builder.drop_invalid(new, &offered);
         let included = &new.block.transactions;
         offered.truncate(included.len() + new.skipped.len() + 1);
         let round = Round {
@@ -238,7 +237,9 @@ impl PayloadJob {
         });
         let mut progress = self.progress.lock();
         progress.rounds.add(round, &mut self.common.slow.lock(), Instant::now());
-        if progress.is_improved_by(&new) {
+        if progress.is_improved_by(new) {
+            let access_list = sealed.access_list();
+            let new = builder.chain.propose(sealed)?;
             progress.best = Some(Arc::new(BuiltPayload { new, access_list, blobs: offered }));
         }
         Ok(())
@@ -259,10 +260,11 @@ pub(in crate::rpc::methods) fn block_attributes(
         parent_beacon_block_root: attributes.parent_beacon_block_root.unwrap_or_default(),
         withdrawals: attributes.withdrawals.clone().unwrap_or_default(),
         extra_data: Bytes::new(),
+        slot: attributes.slot_number,
     }
 }
 
-/// The same block always has the same id, so that a repeated request starts no new build.
+/// The same request always has the same id, so that its repetition does not disturb a running build.
 fn id_of(attributes: &PayloadAttributes, parent: B256) -> B64 {
     let mut values = Vec::new();
     values.extend(parent);

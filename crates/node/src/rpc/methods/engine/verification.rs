@@ -50,8 +50,9 @@ async fn new_payload<const VERSION: u8>(
         (None, _) => ExecutionPayloadSidecar::none(),
     };
     let (hash, sequencer) = (payload.base.block_hash, node.sequencer()?.clone());
-    let decode =
-        move || payload.decode(&sidecar).map(|it| sequencer.with_pooled_senders(arrival(hash, it)));
+    let decode = move || {
+        payload.decode(&sidecar).map(|it| sequencer.shared.with_pooled_senders(arrival(hash, it)))
+    };
     let block = match node.on_pool(Weight::Light, move |_| Ok(decode())).await? {
         Ok(block) => block,
         Err(error @ PayloadError::Hash { .. }) if VERSION == 1 => {
