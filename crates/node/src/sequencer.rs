@@ -236,6 +236,7 @@ impl Sequencer {
             resets: 0,
             last_attempt: Instant::now(),
             preview: None,
+            timely_gas: u64::MAX,
             observer: config.observer,
         };
         builder.init_pool();

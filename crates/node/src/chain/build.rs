@@ -178,7 +178,8 @@ impl Chain {
         let executed = Arc::new(RecentBlock::new(block, executed, &self.view));
         let block = Arc::clone(&executed.contents.block);
         let receipts = Arc::clone(&executed.contents.receipts);
-        Ok(SealedBlock { new: NewBlock { block, receipts, requests, skipped }, executed, trie })
+        let new = NewBlock { block, receipts, requests, skipped };
+        Ok(SealedBlock { new, end, executed, trie })
     }
 
     /// Executes the candidates with less and less gas, until the access list has an allowed size (EIP-7928). The items of

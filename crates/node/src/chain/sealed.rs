@@ -16,7 +16,7 @@ use std::sync::Arc;
 use alloy_consensus::Transaction as _;
 use alloy_eips::eip7685::Requests;
 use alloy_primitives::{Bytes, U256};
-use warpline_engine::Skipped;
+use warpline_engine::{BuildEnd, Skipped};
 use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::StorageError;
 
@@ -39,6 +39,8 @@ pub struct NewBlock {
 #[derive(Debug)]
 pub(crate) struct SealedBlock {
     pub(crate) new: NewBlock,
+    /// Why the block has no further transaction.
+    pub(crate) end: BuildEnd,
     pub(super) executed: Arc<RecentBlock>,
     /// The trie after the block.
     pub(super) trie: WarmTrie,
@@ -78,7 +80,7 @@ impl SealedBlock {
 impl Chain {
     /// Makes a sealed block the head.
     pub(crate) fn adopt(&mut self, sealed: SealedBlock) -> Result<NewBlock, StorageError> {
-        let SealedBlock { new, executed, trie } = sealed;
+        let SealedBlock { new, executed, trie, .. } = sealed;
         self.tries.get_mut().keep(executed.hash(), trie);
         self.extend(&Branch { ancestor: executed.number() - 1, blocks: vec![executed] }, None)?;
         Ok(new)
@@ -86,7 +88,7 @@ impl Chain {
 
     /// Keeps a sealed block in place of the last proposal, until others have agreed on it.
     pub(crate) fn propose(&mut self, sealed: SealedBlock) -> Result<NewBlock, StorageError> {
-        let SealedBlock { new, executed, trie } = sealed;
+        let SealedBlock { new, executed, trie, .. } = sealed;
         // The client may have sent the same block, and the next proposal must not displace that.
         if self.header_of(executed.hash())?.is_none() {
             let tries = self.tries.get_mut();

@@ -16,7 +16,7 @@ use std::{
 use alloy_primitives::{Address, B256, Bytes, keccak256};
 use tokio::sync::oneshot;
 use warpline_chain::{ChainSpec, Credits, HeaderError};
-use warpline_engine::{Budget, Cancellation, Skipped};
+use warpline_engine::{Budget, BuildEnd, Cancellation, Skipped};
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
@@ -36,6 +36,8 @@ use crate::{
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// Without an interval, a block has the time budget of this one.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
+/// A block gets candidates for this much gas, however short its time is.
+const MIN_TIMELY_GAS: u64 = 20_000_000;
 /// A node is not ready after it has failed to make a block for this time.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 /// How long the pending block is cached, except on development nodes.
@@ -74,6 +76,9 @@ pub struct Builder {
     pub(super) last_attempt: Instant,
     /// The cached [pending](super::Sequencer::pending) block, and when it was built.
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
+    /// The most gas for which a block gets candidates, after blocks have run out of time. Preparing a whole backlog
+    /// could otherwise take the time of each block, and leave none to work it off.
+    pub(super) timely_gas: u64,
     pub(crate) observer: Box<dyn Observer>,
     pub(super) client: super::payloads::Client,
 }
@@ -272,7 +277,8 @@ impl Builder {
         // for free and crowd out others. A production node therefore bounds the list only after a nearly full block,
         // which senders have paid for.
         let was_full = head.gas_used >= head.gas_limit - head.gas_limit / 8;
-        pool.candidates(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
+        let is_bounded = was_full || !self.shared.follows_geth();
+        pool.candidates(self.timely_gas.min(if is_bounded { gas } else { u64::MAX }))
     }
 
     /// The time for the transactions of a block that starts now: half of the interval. The other half is for the state
@@ -443,7 +449,13 @@ impl Builder {
         candidates: &[Arc<PooledTransaction>],
         destiny: Destiny,
     ) -> Result<SealedBlock, BuildError> {
-        self.seal(self.attributes(), candidates, self.budget(), None, destiny)
+        let sealed = self.seal(self.attributes(), candidates, self.budget(), None, destiny)?;
+        let known_gas = match sealed.end {
+            BuildEnd::Deadline => sealed.new.block.header.gas_used,
+            _ => self.timely_gas,
+        };
+        self.timely_gas = known_gas.saturating_mul(2).max(MIN_TIMELY_GAS);
+        Ok(sealed)
     }
 
     /// Seals a child of the head from `candidates`, in this order. Neither the chain nor the mempool changes.
