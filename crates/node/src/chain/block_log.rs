@@ -155,6 +155,14 @@ impl BlockLog {
         Some(self.blocks.get(&hash)?.parent)
     }
 
+    /// The valid blocks after block `number`, parents first.
+    pub(super) fn valid_after(&self, number: u64) -> Vec<B256> {
+        let mut valid: Vec<_> =
+            self.blocks.iter().filter(|(_, it)| it.is_valid && it.number > number).collect();
+        valid.sort_unstable_by_key(|(hash, it)| (it.number, **hash));
+        valid.into_iter().map(|(hash, _)| *hash).collect()
+    }
+
     /// `None` if the log lacks the block, or its record is damaged.
     pub(super) fn read(&mut self, hash: B256) -> Result<Option<Arrival>, StorageError> {
         let Some(Logged { file, bytes, .. }) = self.blocks.get(&hash) else { return Ok(None) };

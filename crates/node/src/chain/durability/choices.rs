@@ -4,7 +4,7 @@ use alloy_primitives::{B256, map::B256Set};
 use warpline_storage::{Durability, StorageError};
 
 use crate::chain::{
-    Chain, ChainView, ImportError, Snapshot,
+    Chain, ChainView, ImportError, Purpose, Snapshot,
     block_log::{BlockLog, CONSENSUS, Choice, ChoiceStatus, last_choice, loss},
     writer::Logging,
 };
@@ -100,8 +100,8 @@ impl Chain {
         imported
     }
 
-    /// Logs each valid block and each choice from now on. First restores the final blocks of the last run. Its
-    /// side blocks [wait](Self::waiting_until) in the log until the client names them. Does nothing for a database in memory.
+    /// Logs each valid block and each choice from now on. First restores the side blocks and the final blocks of the
+    /// last run. Does nothing for a database in memory.
     pub(crate) fn log_choices(&mut self) -> Result<(), ImportError> {
         let Some(directory) = self.logs.directory() else { return Ok(()) };
         let (mut log, _) = BlockLog::open(directory.join(CONSENSUS))?;
@@ -110,6 +110,16 @@ impl Chain {
         self.replay(&mut log, last.as_slice())?;
         let finals = last.map(|last| last.finals).unwrap_or_default();
         self.show_finality(finals)?;
+        for hash in log.valid_after(finals[1].number.max(self.lowest_side_block() - 1)) {
+            // A block that fails here stays in the log, and gets another try when the client names it.
+            if !self.has(hash)?
+                && self.header_of(log.parent_of(hash).unwrap_or_default())?.is_some()
+                && let Some(block) = log.read(hash)?
+                && let Err(error) = self.insert(block, Purpose::Ancestor)
+            {
+                tracing::warn!(%hash, %error, "a side block is not restored yet");
+            }
+        }
         self.log(Logging::Choices)?;
         self.logs.consensus = Some(log.into());
         Ok(())
