@@ -43,7 +43,7 @@ impl Arrival {
         }
     }
 
-    /// Adds an encoded access list if it is the one that the header names. With another list, the execution would
+    /// Adds an encoded access list if its hash matches the header. With another list, the execution would
     /// refuse a valid block.
     pub(crate) fn with_access_list(mut self, rlp: Option<&Bytes>) -> Self {
         let named = self.block().header.block_access_list_hash;

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! seal ──▶ agree ──────────────────────────────────────────────▶ adopt
-//!          a lone sequencer needs nobody
+//!          a lone sequencer skips this step
 //!          a cluster's leader proposes it to the Raft log
 //!          a validator proposes it to its consensus client
 //! ```

@@ -1,4 +1,4 @@
-//! A mempool that is killed and opened again, beside one that keeps running.
+//! Compares a restarted mempool with an uninterrupted mempool.
 
 use std::{
     collections::BTreeMap,
@@ -307,7 +307,7 @@ fn damage_loses_one_record_and_reveals_no_forged_one() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("mempool");
     let reopen = || open(folder.path(), limits(), &Accounts::new(), 0);
-    // This record names a sender who has signed nothing.
+    // The sender in this record does not match the transaction's signature.
     let theft = Payment::new(1, 0, 5).pooled(&rules(EthereumHardfork::Osaka));
     reopen().lock().restore(theft, None);
     let forged = fs::read(&path).unwrap();
