@@ -457,8 +457,12 @@ impl Subscription {
                 read(&self.node, move |call| topic.report(&call, &position, limits)).await?;
             let is_complete = report.position.is_same(&self.position);
             let max_bytes = self.node.memory.messages.largest_message();
-            if limits.logs == 1 && size_of_all(&report.changes) > max_bytes {
-                return Err(RpcError::ResponseTooBig { max_bytes }.into());
+            if size_of_all(&report.changes) > max_bytes {
+                if report.changes.len() == 1 {
+                    return Err(RpcError::ResponseTooBig { max_bytes }.into());
+                }
+                limits = limits.halved(report.changes.len());
+                continue;
             }
             if !self.client.send(report.changes).await? {
                 limits = ReportLimits { blocks: 1, logs: 1, ..limits };

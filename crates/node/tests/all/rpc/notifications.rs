@@ -38,6 +38,11 @@ impl Chain {
 
     /// Appends a block with a call of `to`.
     fn extend_with(&self, to: Address, salt: u64) -> Arc<EventBlock> {
+        self.extend_with_calls(to, salt, 1)
+    }
+
+    /// A block with several calls must be the last one.
+    fn extend_with_calls(&self, to: Address, salt: u64, count: u64) -> Arc<EventBlock> {
         let view = self.node.served.reader.view();
         let parent = view.head();
         let base_fee = self.node.served.chain.rules_at_genesis().next_base_fee(&parent.header);
@@ -49,7 +54,11 @@ impl Chain {
             to: TxKind::Call(to),
             ..TxEip1559::default()
         };
-        let call = Signed::new_unhashed(call, Signature::test_signature());
+        let call = |index| {
+            let call = TxEip1559 { nonce: call.nonce + index, ..call.clone() };
+            let signed = Signed::new_unhashed(call, Signature::test_signature());
+            Recovered::new_unchecked(signed.into(), SENDER)
+        };
         let header = Header {
             parent_hash: parent.hash,
             // Completed by the execution.
@@ -65,7 +74,7 @@ impl Chain {
         let Executed { block, receipts } = self.node.served.append(RecoveredBlock {
             hash: header.hash_slow(),
             header,
-            transactions: vec![Recovered::new_unchecked(call.into(), SENDER)],
+            transactions: (0..count).map(call).collect(),
             ommers: Vec::new(),
             withdrawals: Some(Default::default()),
         });
@@ -268,6 +277,22 @@ fn a_subscription_reports_all_logs_of_a_large_block() {
     let next = chain.extend(1);
     chain.announce(&[], &[&next]);
     assert_eq!(receive(2), [summary(&next, 0, false), summary(&next, 1, false)]);
+}
+
+#[test]
+fn a_subscription_pages_through_a_block_that_exceeds_its_memory() {
+    const CALLS: usize = 16;
+    let mut config = config();
+    (config.rpc.max_request_size, config.rpc.max_response_size) = (1, 1);
+    let chain = Chain { node: Node::start(fresh(), &config) };
+    let mut logs = chain.node.ws();
+    logs.call("eth_subscribe", r#"["logs"]"#);
+    let block = chain.extend_with_calls(MANY_LOGS_CONTRACT, 1, CALLS as u64);
+    chain.announce(&[], &[&block]);
+    for index in 0..CALLS * MANY_LOGS {
+        let log = logs.receive()["params"].take();
+        assert_eq!(log["result"]["logIndex"], format!("{index:#x}"), "{log}");
+    }
 }
 
 #[test]
