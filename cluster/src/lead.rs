@@ -4,10 +4,10 @@ use std::{collections::VecDeque, time::Duration};
 
 use alloy_primitives::Bytes;
 use openraft::{ServerState, errors::ForwardReason};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::{
-    Failure, Outcome, Replica,
+    Failure, Outcome, Proposal, Replica,
     member::{LEASE, Seat},
     raft::{Entry, MemberId, Metrics},
     wire::{Connect, Request},
@@ -70,17 +70,18 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 continue;
             }
             waits = false;
-            let block = tokio::select! {
+            let Proposal { block, hint } = tokio::select! {
                 biased;
                 _ = wait.metrics(|metrics| metrics.state != ServerState::Leader, "another leader") => return Ok(()),
                 _ = may_lead.wait_for(|may_lead| !may_lead) => return Ok(()),
-                block = self.replica.next_block() => block?,
+                proposal = self.replica.next_block() => proposal?,
                 () = self.replica.held_back() => {
                     tracing::warn!("this machine must not make blocks now, so another one should lead");
                     self.rest();
                     return Ok(());
                 }
             };
+            hint.iter().for_each(|hint| self.send_hint(hint));
             let Some(outcome) = self.propose(block).await else { return Ok(()) };
             recent.push_back((self.replica.head().number, Instant::now()));
             void = if outcome == Outcome::Void { void + 1 } else { 0 };
@@ -89,6 +90,15 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 self.rest();
                 return Ok(());
             }
+        }
+    }
+
+    /// Sends a hint beside its block. It usually arrives before the commit, and nothing waits for it.
+    fn send_hint(&self, hint: &Bytes) {
+        for (id, member) in self.membership().members.iter().filter(|(id, _)| *id != self.id()) {
+            let line = self.network.link(*id, member).hints;
+            let request = Request::Hint(hint.clone());
+            tokio::spawn(async move { timeout(MAX_AHEAD, line.call(request, MAX_AHEAD)).await });
         }
     }
 

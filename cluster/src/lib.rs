@@ -61,6 +61,6 @@ pub use log::LogError;
 pub use operator::{MemberReport, Order, Report};
 pub use raft::MemberId;
 pub use recover::recover;
-pub use replica::{Failure, Outcome, Replica};
+pub use replica::{Failure, Outcome, Proposal, Replica};
 pub use start::{ClusterConfig, agreement};
 pub use tls::{Keys, KeysError, make_authority, make_keys};

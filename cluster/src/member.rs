@@ -272,6 +272,10 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 self.replica.add_transactions(transactions).await;
                 Response::Done
             }
+            Request::Hint(hint) => {
+                self.replica.take_hint(hint);
+                Response::Done
+            }
             Request::Lead => {
                 self.stand().await?;
                 Response::Done

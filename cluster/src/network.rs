@@ -60,16 +60,18 @@ impl<C: Connect> Network<C> {
         let link = links.entry((target, member.address.clone())).or_insert_with(|| Link {
             quick: Line::new(self.client(target, member)),
             blocks: Line::new(self.client(target, member)),
+            hints: Line::new(self.client(target, member)),
         });
         link.clone()
     }
 }
 
-/// Two connections to a machine, which stay open. Messages do not wait for blocks.
+/// The connections to a machine, which stay open. Messages do not wait for blocks, nor blocks for hints.
 #[derive(Clone, Debug)]
 pub(crate) struct Link {
     pub(crate) quick: Line,
     blocks: Line,
+    pub(crate) hints: Line,
 }
 
 /// A connection that stays open even if a caller gives up.

@@ -1,20 +1,26 @@
 //! The chain of a running node as a [`Replica`].
 
 use std::{
+    collections::VecDeque,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use alloy_eips::BlockNumHash;
-use alloy_primitives::Bytes;
-use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking, time::sleep};
+use alloy_primitives::{B256, Bytes};
+use parking_lot::Mutex;
+use tokio::{
+    sync::mpsc::UnboundedReceiver,
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 use warpline_format::resources::is_out_of_files;
 use warpline_node::{
     ChainReader, Concern, Condition, Finality, Health, Quarantine, Sequencer, Verdict,
     encode_block, header_of, pool::PooledTransaction,
 };
 
-use crate::{Failure, Outcome, Replica};
+use crate::{Failure, Outcome, Proposal, Replica};
 
 /// The most bytes of blocks in one message to a machine that joins, unless a single block is larger.
 const MAX_BLOCK_BYTES: usize = 4 << 20;
@@ -24,6 +30,11 @@ const MAX_TRANSACTIONS: usize = 1000;
 const PEG_RETRY: Duration = Duration::from_millis(100);
 /// How long a machine may wait for its peg before it is not ready, or lets others lead.
 const PEG_GRACE: Duration = Duration::from_secs(5);
+/// The number of hints that wait for their blocks.
+const MAX_HINTS: usize = 8;
+/// A machine stays ready for this time after its last report. A paused process makes none, so it is suspect when it
+/// wakes up.
+const READY_LEASE: Duration = Duration::from_secs(2);
 
 /// The chain of a running node.
 #[derive(Clone, Debug)]
@@ -32,6 +43,8 @@ pub(crate) struct NodeChain {
     reader: ChainReader,
     health: Health,
     new_transactions: Arc<tokio::sync::Mutex<UnboundedReceiver<Arc<PooledTransaction>>>>,
+    /// The newest hints. Each is the hash of a block, and the RLP of its access list.
+    hints: Arc<Mutex<VecDeque<Bytes>>>,
     /// How far the clock is ahead of that of the machine, for tests.
     clock_ahead_ms: i64,
 }
@@ -54,6 +67,7 @@ impl NodeChain {
             reader,
             health,
             new_transactions: Arc::new(new_transactions.into()),
+            hints: Arc::default(),
             clock_ahead_ms,
         })
     }
@@ -83,8 +97,16 @@ impl Replica for NodeChain {
         .into())
     }
 
-    async fn next_block(&self) -> Result<Bytes, Failure> {
-        Ok(encode_block(&*self.sequencer.next_block().await?).into())
+    async fn next_block(&self) -> Result<Proposal, Failure> {
+        let warpline_node::Proposal { block, access_list } = self.sequencer.next_block().await?;
+        let hint = access_list.map(|list| [&block.hash[..], &list].concat().into());
+        Ok(Proposal { block: encode_block(&block).into(), hint })
+    }
+
+    fn take_hint(&self, hint: Bytes) {
+        let mut hints = self.hints.lock();
+        hints.truncate(MAX_HINTS - 1);
+        hints.push_front(hint);
     }
 
     async fn held_back(&self) {
@@ -113,9 +135,12 @@ impl Replica for NodeChain {
         if self.contains(id)? {
             return Ok(Outcome::Applied(id));
         }
+        let hint = self.hints.lock().iter().find(|hint| hint.starts_with(&hash[..])).cloned();
         let verdict = loop {
             let rlp = block.clone();
-            let applied = self.sequencer.run(move |builder| builder.apply(&rlp)).await?;
+            let list = hint.as_ref().map(|hint| hint.slice(B256::len_bytes()..));
+            let applied =
+                self.sequencer.run(move |builder| builder.apply(&rlp, list.as_ref())).await?;
             if let Err(error) = &applied
                 && is_out_of_files(error)
             {
@@ -196,8 +221,16 @@ impl Replica for NodeChain {
             Condition::Retired(reason) => Some(Arc::from(&**reason)),
             _ => None,
         };
+        let is_ready = condition == Condition::Ready;
         if self.health.set(condition) {
             self.sequencer.close_pool(refuses);
+        }
+        // The condition comes first. Otherwise a machine that has just woken up would seem ready for a moment.
+        if is_ready {
+            let reason = "this machine has not compared itself with the others lately";
+            self.health.postpone(Concern::BehindPeers, Instant::now() + READY_LEASE, reason);
+        } else {
+            self.health.clear(Concern::BehindPeers);
         }
     }
 

@@ -21,6 +21,15 @@ pub enum Outcome {
     Void,
 }
 
+/// A block that this machine has made.
+#[derive(Clone, Debug)]
+pub struct Proposal {
+    /// Its RLP.
+    pub block: Bytes,
+    /// Data with which other machines execute the block faster. It is no part of the log, and may be lost.
+    pub hint: Option<Bytes>,
+}
+
 /// The chain of one machine. Clones share it.
 ///
 /// The cluster orders blocks, and does not know their contents. A simulation can therefore replace
@@ -44,11 +53,14 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// If it may lack final blocks, which the cluster would replace.
     fn check_may_found(&self) -> Result<(), Failure>;
 
-    /// Waits until this machine can make the next block, and returns it as RLP. The chain does not change.
+    /// Waits until this machine can make the next block, and returns it. The chain does not change.
     ///
     /// # Errors
     /// If the node stops.
-    fn next_block(&self) -> impl Future<Output = Result<Bytes, Failure>> + Send;
+    fn next_block(&self) -> impl Future<Output = Result<Proposal, Failure>> + Send;
+
+    /// Takes the [hint](Proposal::hint) for a block that will probably be applied soon.
+    fn take_hint(&self, _hint: Bytes) {}
 
     /// Waits until a rule of the chain or a fault keeps this machine from making blocks. Another one may be able to.
     fn held_back(&self) -> impl Future<Output = ()> + Send;

@@ -3,6 +3,8 @@
 //! Each side appends its [`Versions`] to its first message. The highest common version holds for
 //! the connection. A machine that appends nothing speaks version 1, and ignores the appended bytes.
 //! The two first messages never change, so that any two releases can name their difference.
+//!
+//! Version 2 adds [`Request::Hint`](crate::wire::Request::Hint).
 
 use std::fmt;
 
@@ -28,7 +30,7 @@ pub(crate) struct Incompatible {
 
 impl Versions {
     /// The versions of this program. A rolling upgrade needs that of the previous release, too.
-    pub(crate) const OURS: Self = Self { oldest: 1, newest: 1 };
+    pub(crate) const OURS: Self = Self { oldest: 1, newest: 2 };
     /// The versions of a program that names none.
     pub(crate) const UNNAMED: Self = Self { oldest: 1, newest: 1 };
 

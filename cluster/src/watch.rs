@@ -15,7 +15,7 @@ use warpline_node::Condition;
 use crate::{
     Failure, Replica,
     log::FENCE,
-    member::{Membership, REMOVED, Seat},
+    member::{LEASE, Membership, REMOVED, Seat},
     metrics,
     peers::Judgement,
     raft::{Member, MemberId},
@@ -44,6 +44,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let mut comparisons = JoinSet::new();
         let mut watched: BTreeMap<MemberId, (Member, AbortHandle)> = BTreeMap::new();
         let (mut answering, mut contact) = (BTreeSet::new(), Contact::None);
+        let mut reviewed = Instant::now();
         loop {
             let membership = self.membership();
             let is_current = |id: &MemberId, member: &Member| {
@@ -75,6 +76,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     _ => {}
                 }
             }
+            // During a pause of this process, the others may have made final blocks. Old heartbeats then still wait
+            // in its sockets, so it does not notice that it was without a leader.
+            if std::mem::replace(&mut reviewed, Instant::now()).elapsed() > LEASE {
+                contact = Contact::None;
+            }
             self.review(&membership, &mut contact)?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -94,7 +100,10 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 {
                     tracing::warn!(address, reason, "a machine refuses this one");
                 }
-                if let Ok(Response::Compared(answer)) = answer {
+                // After a pause of this process, an old answer can be ready before the timeout is noticed.
+                if let Ok(Response::Compared(answer)) = answer
+                    && started.elapsed() <= ANSWER
+                {
                     logged = None;
                     let half = u64::try_from(started.elapsed().as_millis() / 2).unwrap_or_default();
                     let ahead = answer.time_ms.checked_signed_diff(sent + half).unwrap_or(i64::MAX);

@@ -78,6 +78,8 @@ pub(crate) enum Request {
     /// Asks the machine to become the leader.
     Lead,
     Order(Order),
+    /// See [`Proposal::hint`](crate::Proposal::hint). A machine of version 1 does not get it.
+    Hint(Bytes),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -130,7 +132,8 @@ pub(crate) struct Client<C: Connect> {
     connector: C,
     hello: Hello,
     pub(crate) address: String,
-    stream: Option<C::Stream>,
+    /// The open connection, and the versions of the other machine.
+    stream: Option<(C::Stream, Versions)>,
 }
 
 impl<C: Connect> Client<C> {
@@ -168,23 +171,27 @@ impl<C: Connect> Client<C> {
 
     async fn exchange_on(
         &mut self,
-        mut stream: C::Stream,
+        (mut stream, server): (C::Stream, Versions),
         request: &Request,
     ) -> io::Result<Response> {
+        if matches!(request, Request::Hint(_)) && server.newest < 2 {
+            // The connection closes, so that the next hint finds out whether the machine was upgraded.
+            return Ok(Response::Done);
+        }
         send(&mut stream, request).await?;
         let response = receive(&mut stream).await?;
-        self.stream = Some(stream);
+        self.stream = Some((stream, server));
         Ok(response)
     }
 
-    async fn connect(&self) -> Result<C::Stream, CallError> {
+    async fn connect(&self) -> Result<(C::Stream, Versions), CallError> {
         let address = || self.address.clone();
         let greet = async {
             let mut stream = self.connector.connect(&self.address).await?;
             send(&mut stream, &(&self.hello, Versions::OURS)).await?;
             let (welcome, server) = receive_greeting::<Welcome>(&mut stream).await?;
             let common = Versions::check(server, Versions::OURS).map_err(|it| it.to_string());
-            Ok((stream, common.and(welcome)))
+            Ok(((stream, server), common.and(welcome)))
         };
         let greeted = tokio::time::timeout(CONNECT_TIME, greet).await;
         let greeted = greeted.map_err(|_| CallError::TimedOut { address: address() })?;

@@ -18,7 +18,7 @@ use super::{
     Bug,
     network::{Network, Time},
 };
-use crate::{Failure, Outcome, Replica};
+use crate::{Failure, Outcome, Proposal, Replica};
 
 /// The time at the start of the simulation, in milliseconds since 1970.
 const START_MS: u64 = 1_700_000_000_000;
@@ -251,7 +251,7 @@ impl Replica for Chain {
         false
     }
 
-    async fn next_block(&self) -> Result<Bytes, Failure> {
+    async fn next_block(&self) -> Result<Proposal, Failure> {
         let pause = self.state.lock().dice.random_range(10..50);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         if self.state.lock().waiting.is_empty() {
@@ -272,7 +272,7 @@ impl Replica for Chain {
         if self.bug == Some(Bug::OwnBlockFirst) {
             self.append(&bytes)?;
         }
-        Ok(bytes)
+        Ok(Proposal { block: bytes, hint: None })
     }
 
     async fn apply(&self, block: Bytes) -> Result<Outcome, Failure> {

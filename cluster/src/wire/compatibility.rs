@@ -182,18 +182,30 @@ async fn both_sides_need_a_common_version() {
         (&[][..], None),
         (&[1, 1], None),
         (&[1, 2, 99], None),
-        (&[2, 2], Some("version 2")),
-        (&[2, 3], Some("versions 2 to 3")),
+        (&[2, 2], None),
+        (&[3, 3], Some("version 3")),
+        (&[3, 4], Some("versions 3 to 4")),
     ] {
         let other = Appending(appended);
         let called = Client::new(other.clone(), Hello::Operator, "b:1".into()).connect().await;
-        let expected = refused.map(|it| format!("b:1 refuses: {}", reason(it, "version 1")));
+        let expected = refused.map(|it| format!("b:1 refuses: {}", reason(it, "versions 1 to 2")));
         assert_eq!(called.err().map(|error| error.to_string()), expected);
 
         let (mut near, mut far) = duplex(1 << 10);
         other.send(&mut far, &Hello::Operator).await;
         assert_eq!(accept(&mut near, |_| Ok(())).await.unwrap().is_none(), refused.is_some());
         let welcome: Welcome = receive(&mut far).await.unwrap();
-        assert_eq!(welcome.err(), refused.map(|it| reason("version 1", it)));
+        assert_eq!(welcome.err(), refused.map(|it| reason("versions 1 to 2", it)));
     }
+}
+
+/// The other machine closes its connection after the greeting, so each message that is sent fails.
+#[tokio::test(start_paused = true)]
+async fn only_a_machine_of_version_2_gets_hints() {
+    let hint = Request::Hint(vec![7].into());
+    for (appended, is_sent) in [(&[][..], false), (&[1, 1], false), (&[1, 2], true)] {
+        let mut client = Client::new(Appending(appended), Hello::Operator, "b:1".into());
+        assert_eq!(client.call(&hint, CONNECT_TIME).await.is_err(), is_sent, "{appended:?}");
+    }
+    assert_eq!(lines("Request", &[hint]).await, "Request::Hint 00000003080107\n");
 }

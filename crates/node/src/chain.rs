@@ -10,20 +10,16 @@
 //! An invalid block changes nothing. Readers see the chain before or after a block, never in
 //! between. The database gets new blocks later, many at a time: see [`writer`].
 //!
-//! A chain with a [peg](crate::peg::Guard) never reverts an anchored block.
+//! The [`log`] makes each change durable first. The rules of a Bitcoin sidechain enter only through [`peg`].
 
 mod arrival;
 mod background;
-pub(crate) mod block_log;
 mod branch;
 mod build;
-mod certified;
-mod durability;
 mod edit;
 mod execute;
 pub(crate) mod expected;
 mod finality;
-mod forced;
 pub(crate) mod fork;
 mod head;
 mod health_checks;
@@ -31,15 +27,15 @@ mod history;
 mod layers;
 mod loaded;
 mod log;
-mod logs;
 pub(crate) mod metrics;
 pub(crate) mod open;
 mod optimistic_root;
 mod parts;
-mod peg;
+pub(crate) mod peg;
 pub(crate) mod prewarm;
 mod read_pool;
 mod recent;
+mod recovery;
 mod reverts;
 mod rules;
 mod sealed;
@@ -65,11 +61,10 @@ use warpline_trie::StateTrie;
 pub use self::{
     arrival::Arrival,
     build::{BlockAttributes, BuildError},
-    durability::has_log,
     edit::{Edit, Snapshot},
     finality::Finality,
     history::History,
-    log::encode_block,
+    log::Decider,
     open::{Adopted, ChainSource, OpenError},
     sealed::NewBlock,
     view::{ChainState, ChainView},
@@ -77,17 +72,20 @@ pub use self::{
 };
 
 pub(crate) use self::{
+    background::beside,
     branch::Purpose,
     build::{BlockOrder, Destiny},
     expected::{ExpectedReads, Keys},
+    head::Adoption,
     layers::Layers,
     loaded::LoadedBlock,
     parts::BlockParts,
+    recent::BlockChanges,
     sealed::SealedBlock,
     tree::MAX_DISTANCE as MAX_REORG_DEPTH,
     view::ChainInstance,
 };
-use self::{logs::Logs, peg::Peg, read_pool::ReadPool, tries::Tries, writer::Writer};
+use self::{log::Log, peg::Peg, read_pool::ReadPool, tries::Tries, writer::Writer};
 use crate::event::EventSender;
 
 /// A chain, and the engine that executes new blocks.
@@ -105,7 +103,9 @@ pub struct Chain {
     /// The chain after the last change.
     view: Arc<ChainView>,
     tries: Mutex<Tries>,
-    logs: Logs,
+    /// Whether `view` has the blocks of an [`Adoption`], which readers may not see yet.
+    is_ahead: bool,
+    log: Option<Log>,
     /// The edits since the head: state changes without a transaction, such as `anvil_setBalance`. The next block
     /// contains them.
     edited: StateDiff,
@@ -118,8 +118,8 @@ pub struct Chain {
     captures: Option<Sender<BlockOnParent>>,
     /// How the engine executes new blocks.
     pub(crate) strategy: Strategy,
-    /// Whether the chain is replaying its write-ahead log after a crash.
-    replays_log: bool,
+    /// Whether the chain is importing a block of its own log, which it has checked before.
+    is_restoring: bool,
 }
 
 /// A block of the chain, with the state before it.
@@ -256,14 +256,9 @@ impl Chain {
         self.view.head()
     }
 
-    /// The changes of the last block, if they are in memory.
-    pub(crate) fn head_changes(&self) -> Option<&StateDiff> {
-        Some(&self.view.recent().last()?.state)
-    }
-
-    /// The last block, if it is in memory.
-    pub(crate) fn head_block(&self) -> Option<Arc<RecoveredBlock>> {
-        Some(Arc::clone(&self.view.recent().last()?.contents.block))
+    /// The last block with its changes, if they are in memory.
+    pub(crate) fn head_changes(&self) -> Option<BlockChanges<'_>> {
+        self.view.recent().last().map(|head| head.changes())
     }
 
     /// Whether the block with this hash is part of the chain.
@@ -323,9 +318,8 @@ impl Chain {
         };
         if extends && inserted == Imported::SideBranch {
             let (ancestor, blocks) = (self.head().header.number, vec![Arc::clone(&block)]);
-            self.extend(&branch::Branch { ancestor, blocks }, None)?;
+            self.extend(branch::Branch { ancestor, blocks }, None)?;
         } else if extends || self.tip(&block.header).replaces(self.tip(self.head())) {
-            self.check_credits_again(&self.writer.with_tree(|tree| tree.branch(hash)))?;
             if let Some(change @ Imported::Reorganised { .. }) = self.set_head(hash)? {
                 return Ok(change);
             }
@@ -345,11 +339,9 @@ impl Chain {
 
     /// Makes block `hash` the head, if it is this node's [proposal](Self::propose) and follows the head.
     pub(crate) fn adopt_proposal(&mut self, hash: B256) -> Result<bool, ImportError> {
-        let proposal = self
-            .writer
-            .with_tree(|tree| tree.side_block(hash).filter(|_| tree.proposal() == Some(hash)));
-        let Some(proposal) = proposal else { return Ok(false) };
-        self.check_credits_again(&[proposal])?;
+        if self.writer.with_tree(|tree| tree.proposal()) != Some(hash) {
+            return Ok(false);
+        }
         let imported = self.set_head(hash).transpose();
         imported.iter().for_each(metrics::imported);
         Ok(imported.transpose()?.is_some())
@@ -366,7 +358,7 @@ impl Chain {
     }
 
     /// Waits until the database has committed all blocks, without an fsync. After a crash, the
-    /// write-ahead log restores them.
+    /// log restores them.
     fn commit(&mut self) -> Result<(), StorageError> {
         self.reader().committed(None)?;
         self.view = self.reader().view();
@@ -375,6 +367,9 @@ impl Chain {
 
     /// Takes the newest view, because the writer thread may have committed blocks.
     fn refresh(&mut self) {
+        if self.is_ahead {
+            return;
+        }
         let new = self.reader().view();
         let old = std::mem::replace(&mut self.view, new);
         // This view is often the last owner of the written blocks.

@@ -75,10 +75,8 @@ pub enum Condition {
 pub enum Concern {
     /// A write to the database fails or hangs.
     Database,
-    /// A write to the block log fails or hangs.
+    /// A write or an fsync of the block log fails or hangs.
     BlockLog,
-    /// An fsync of the block log (the write-ahead log) fails or hangs.
-    BlockLogSync,
     /// An import runs or has failed. The node is syncing.
     Import,
     /// A follower is behind its upstream node, or cannot reach it. The node is syncing.
@@ -88,7 +86,7 @@ pub enum Concern {
     CatchUp,
     /// The node lacks blocks that its consensus client has named. It is syncing.
     Payloads,
-    /// Most peers have final blocks that the node lacks. It is syncing.
+    /// Most peers have final blocks that the node lacks, or it has not compared itself with them lately. It is syncing.
     BehindPeers,
     /// The consensus client is silent.
     Consensus,
@@ -197,7 +195,7 @@ impl Health {
     }
 
     /// Replaces the deadline and the reason of a concern.
-    pub(crate) fn postpone(&self, concern: Concern, deadline: Instant, reason: impl Display) {
+    pub fn postpone(&self, concern: Concern, deadline: Instant, reason: impl Display) {
         let raised = RaisedConcern { deadline, reason: reason.to_string() };
         self.0.state.lock().concerns.insert(concern, raised);
     }

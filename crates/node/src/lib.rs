@@ -87,22 +87,20 @@ mod upstream;
 mod vm;
 
 pub use chain::{
-    Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
-    ChainSource, ChainState, ChainView, Edit, Finality, History, ImportError, Imported,
-    IncomingBlock, NewBlock, OpenError, Snapshot, encode_block, has_log,
+    Adopted, Arrival, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
+    ChainSource, ChainState, ChainView, Decider, Edit, Finality, History, ImportError, Imported,
+    IncomingBlock, NewBlock, OpenError, Snapshot,
 };
 pub use dev::{accounts::DevAccounts, dump::StateDump, fork, journal, options::DevOptions};
 pub use health::{Concern, Condition, Health};
 pub use import::{ImportFileError, ImportProgress, header_of, import_file};
+pub use quarantine::{Quarantine, QuarantineCause};
 pub use rollup::deposit_from_json;
 pub use rpc::methods::DumpError;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
-    Outcome, Sequencer, SequencerThread, StartError, Stopped, Verdict,
+    Outcome, Proposal, Sequencer, SequencerThread, StartError, Stopped, Verdict,
 };
 pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;
-pub use {
-    chain::{Arrival, block_log::logged_final_block},
-    quarantine::{Quarantine, QuarantineCause},
-};
+pub use warpline_storage::encode_block;

@@ -17,6 +17,7 @@ pub(crate) mod clock;
 mod consensus;
 mod idle;
 mod mempool;
+mod mining;
 mod payloads;
 mod schedule;
 mod settings;
@@ -56,7 +57,7 @@ use crate::{
 };
 
 pub use self::{
-    agreed::Verdict,
+    agreed::{Proposal, Verdict},
     builder::{Builder, NextBlock},
     clock::Clock,
     consensus::{ChooseError, Chosen, ForkChoice},
@@ -439,13 +440,22 @@ impl Sequencer {
     /// Returns the chain as it would be if the next block were made now. Blocks the thread until then,
     /// but not after `deadline`. `None` if the block cannot be made.
     pub fn pending(&self, deadline: Instant) -> Option<Arc<ChainView>> {
+        self.run_until(deadline, Builder::pending)?.ok()
+    }
+
+    /// As [`run_quietly`](Self::run_quietly), for a caller that blocks. `None` after the `deadline`, or if the node stops.
+    pub(crate) fn run_until<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+    ) -> Option<T> {
         let (sender, receiver) = channel();
         let task: Task = Box::new(move |builder| {
             // This fails only if the client no longer waits.
-            let _ = sender.send(builder.pending());
+            let _ = sender.send(task(builder));
         });
         self.messages.send(Message::Task(task)).ok()?;
-        receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()?.ok()
+        receiver.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()
     }
 
     /// Receives the hashes of new transactions that the next block can contain. A slow receiver

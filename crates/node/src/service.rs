@@ -33,8 +33,8 @@ use warpline_storage::StorageError;
 
 use self::servers::Servers;
 use crate::{
-    Chain, ChainReader, Concern, Finality, Health, ImportError, ImportFileError, ImportProgress,
-    Mining, Sequencer, SequencerConfig, StartError, Stopped,
+    Chain, ChainReader, Concern, Decider, Finality, Health, ImportError, ImportFileError,
+    ImportProgress, Mining, Sequencer, SequencerConfig, StartError, Stopped,
     config::RpcConfig,
     dev::{
         dump::StateFile,
@@ -156,7 +156,7 @@ pub enum ServiceError {
     /// The chain's peg does not let the node start.
     #[error(transparent)]
     Peg(#[from] Refusal),
-    /// The blocks of the consensus client's log cannot be restored.
+    /// The blocks of the log cannot be restored.
     #[error("cannot restore the latest blocks: {0}")]
     Log(#[source] Box<ImportError>),
     /// The sequencer cannot be started.
@@ -333,11 +333,17 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     let has_consensus = config.rpc.authrpc.enabled;
     let follows = config.follow.is_some() && !has_consensus;
     let is_in_cluster = config.agreement.is_some();
+    let decider = match (has_consensus, is_in_cluster) {
+        (true, _) => Some(Decider::Client),
+        (false, true) => Some(Decider::Cluster),
+        (false, false) => (config.sequencer.is_some() || follows).then_some(Decider::Node),
+    };
+    decider.map_or(Ok(()), |decider| chain.log_blocks(decider)).map_err(|error| match error {
+        ImportError::Storage(error) => ServiceError::Storage(error),
+        error => ServiceError::Log(Box::new(error)),
+    })?;
     if is_in_cluster {
         chain.keep_for_cluster();
-        chain.log_unsynced()?;
-    } else if config.sequencer.is_some() || follows {
-        chain.log_blocks()?;
     }
     let has_other_nodes = has_peers || follows || is_in_cluster;
     if !(has_other_nodes || has_consensus) {
@@ -345,12 +351,6 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
     let is_in_quarantine = quarantine::enter(chain.reader(), config)?;
-    if has_consensus {
-        chain.log_choices().map_err(|error| match error {
-            ImportError::Storage(error) => ServiceError::Storage(error),
-            error => ServiceError::Log(Box::new(error)),
-        })?;
-    }
     let is_old = is_in_quarantine || chain.check_complete().is_err();
     let has_blocks = chain.head().header.number > 0;
     if has_consensus {

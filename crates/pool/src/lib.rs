@@ -26,7 +26,7 @@ pub use error::{PoolError, Price};
 pub use kzg::preload_kzg_setup;
 pub use limits::{Order, PoolLimits};
 pub use mempool::{Mempool, PoolGuard};
-pub use pool::{Contents, Inserted, Policy, Pool, WaitsFor};
+pub use pool::{Contents, Inserted, PAYMENT_GAS, Policy, Pool, WaitsFor};
 pub use rules::{MAX_TRANSACTION_LEN, Rules};
 pub use sender::{SenderAccount, SenderCode};
 pub use store::forget_transactions;

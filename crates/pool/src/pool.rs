@@ -89,7 +89,7 @@ pub(crate) enum Exit {
 }
 
 /// The gas of a plain payment. Hardly any transaction uses less.
-const PAYMENT_GAS: u64 = 21_000;
+pub const PAYMENT_GAS: u64 = 21_000;
 
 /// The transactions that wait for a block.
 #[derive(Debug)]

@@ -9,9 +9,11 @@ use redb::{ReadableDatabase as _, backends::InMemoryBackend};
 
 use crate::{
     Checkpoint, ReadLock, Space, StorageError, View, Writer,
+    block_log::{self, BlockLog, Choice},
     directory::{self, Lock, builder, open_error},
     genesis::GenesisBlock,
-    migrate,
+    migrate::{self, numbered_logs},
+    packed::PackedBlock,
     schema::{self, SCHEMA},
     store::{self, Backend, Batch, Disk, Memory, Store, Tables as _},
     tables::{CONFIRMED, FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, HEAD, SCHEMA_VERSION, Table},
@@ -160,19 +162,23 @@ impl Database {
         if is_known { Ok(found) } else { Err(StorageError::Schema { found }) }
     }
 
-    /// Migrates an older schema. If the write-ahead log was fsynced beyond the head, records its last block, so that
-    /// the node can detect an incomplete replay.
+    /// Migrates an older schema and its log, and removes what a crash has left. If that log was fsynced beyond the head,
+    /// records its last block, so that the node can detect an incomplete replay.
     ///
-    /// Both changes share one commit. A flush can remove the log's sync marker, and an older release would misread the
-    /// files of a flush that lacks the new version.
+    /// Both changes share one commit, because an older release would misread the files of a flush that lacks the new
+    /// version.
     fn recover(self) -> Result<Self, StorageError> {
         let found = self.schema()?;
+        let may_have_tail =
+            found < SCHEMA_VERSION || store::has_tail(&self.path().with_file_name(FOLDER_NAME));
+        let disk = self.disk().filter(|_| may_have_tail);
+        let tail = disk.map(|disk| disk.tail(PackedBlock::parse)).transpose()?;
         let mut writer = self.writer()?;
         let known = writer
             .batch
             .number(Table::Meta, CONFIRMED)?
             .max(writer.batch.number(Table::Internal, HEAD)?);
-        let last_synced = self.disk().and_then(Disk::last_synced_block);
+        let last_synced = tail.as_ref().and_then(|tail| tail.last_synced);
         let lost_until = last_synced.filter(|last| Some(*last) > known);
         if lost_until.is_some() {
             writer.set_lost_until(lost_until)?;
@@ -185,7 +191,29 @@ impl Database {
         } else if lost_until.is_some() {
             writer.commit(Durability::Durable)?;
         }
+        if let Some(tail) = tail {
+            migrate::into_block_log(&self, tail)
+                .map_err(|cause| migrate::interrupted(self.path(), found, cause))?;
+        }
+        self.disk().map_or(Ok(()), Disk::trim)?;
         Ok(self)
+    }
+
+    /// Whether the database in `directory` may lack blocks that a log beside it has.
+    pub fn has_log(directory: &Path) -> bool {
+        block_log::is_needed(directory)
+            || store::has_tail(&directory.join(FOLDER_NAME))
+            || numbered_logs::exists(directory)
+    }
+
+    /// Opens or creates the block log in this folder of the data directory, and returns it with its choices, oldest
+    /// first. `None` for a database in memory.
+    ///
+    /// # Errors
+    /// Fails if the log cannot be read or created, or if it has a newer format.
+    pub fn open_log(&self, folder: &str) -> Result<Option<(BlockLog, Vec<Choice>)>, StorageError> {
+        let open = |disk: &Disk| BlockLog::open(self.path().with_file_name(folder), disk.faults());
+        self.disk().map(open).transpose()
     }
 
     /// Opens a database on any storage, and creates it if the storage is empty. Tests use this to

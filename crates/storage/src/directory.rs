@@ -23,9 +23,7 @@ use redb::{Builder, DatabaseError, StorageBackend as _, backends::FileBackend};
 use warpline_format::disk::{lock_folder, sync_folder};
 
 use crate::{
-    StorageError,
-    packed::PackedBlock,
-    schema,
+    StorageError, schema,
     store::{Backend, Disk, Store},
     tables::{FILE_NAME, FOLDER_NAME, FOLDER_SCHEMA, SCHEMA_VERSION},
 };
@@ -133,7 +131,7 @@ pub(crate) fn open(
             fs::rename(staging_folder(directory), &folder).and_then(|()| sync_folder(directory));
         renamed.map_err(StorageError::io(&folder))?;
     }
-    let disk = Disk::open(&folder, memory_budget_bytes, check_integrity, PackedBlock::parse)?;
+    let disk = Disk::open(&folder, memory_budget_bytes, check_integrity)?;
     Ok((Store::new(Backend::Disk(disk.into())), lock))
 }
 
@@ -184,9 +182,7 @@ fn fill_staging_folder<T>(
             let old = entry.map_err(&io)?.path();
             fs::remove_file(&old).or_else(|_| fs::remove_dir_all(&old)).map_err(&io)?;
         }
-        let store = Store::new(Backend::Disk(
-            Disk::create(&folder, memory_budget_bytes, PackedBlock::parse)?.into(),
-        ));
+        let store = Store::new(Backend::Disk(Disk::create(&folder, memory_budget_bytes)?.into()));
         let guard = fill(&store)?;
         store.disk().map_or(Ok(()), Disk::settle)?;
         sync_folder(directory).map_err(&io)?;

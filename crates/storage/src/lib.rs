@@ -11,11 +11,12 @@
 //!
 //! | Modules | Task |
 //! |---|---|
-//! | `store` | the key-value store: write batches, segment files, pages, the write-ahead log, and the compaction of the LSM tree (`docs/design/storage.md#segment-files-and-one-lsm-tree`) |
+//! | `store` | the key-value store: write batches, segment files, pages, and the compaction of the LSM tree (`docs/design/storage.md#segment-files-and-one-lsm-tree`) |
 //! | `tables`, `codec`, `packed`, `frame` | keys, encodings and compression |
 //! | `view`, `block`, `state`, `nodes`, `past` | reads of blocks, states and tries |
 //! | `write` | appends, reverts, pruning, and the import of a state snapshot |
 //! | `logs`, `addresses` | the indices of event logs and of addresses |
+//! | `block_log`, `block_rlp`, `versioned` | the write-ahead log of blocks, and the records of small files |
 //! | `directory`, `schema`, `migrate` | the data directory, its lock, and migrations |
 //! | `check`, `heal` | the consistency check, and the recovery from corruption |
 //!
@@ -28,6 +29,8 @@
 
 mod addresses;
 mod block;
+pub mod block_log;
+mod block_rlp;
 mod check;
 mod codec;
 mod database;
@@ -40,7 +43,6 @@ mod frame;
 mod gap;
 mod genesis;
 mod heal;
-mod log;
 mod logs;
 mod migrate;
 mod nodes;
@@ -54,11 +56,13 @@ mod state;
 mod store;
 mod tables;
 mod threads;
+pub mod versioned;
 mod view;
 mod write;
 
 pub use addresses::{AddressIndex, AddressTerm, IndexPart};
 pub use block::PlacedReceipt;
+pub use block_rlp::encode_block;
 pub use check::{CheckError, CheckReport};
 pub use codec::{StateEntry, StoredAccount, StoredHeader};
 pub use database::{Database, DatabaseOptions, Durability};
@@ -67,9 +71,8 @@ pub use dump::{EntryVisitor, TableSize};
 pub use error::StorageError;
 pub use gap::{ExpiredBlock, MissingBlock};
 pub use genesis::GenesisBlock;
-pub use log::LogRecord;
 pub use logs::{LogQuery, LogSearch};
-pub use migrate::rules::chain_config_of_schema_7;
+pub use migrate::{numbered_logs, rules::chain_config_of_schema_7};
 pub use past::RebuiltTries;
 pub use senders::{is_impersonated, with_sender};
 pub use state::StateView;

@@ -4,23 +4,26 @@
 //! |---|---|
 //! | 1 to 4 | [`one_file`] copies all tables from a redb file into a folder |
 //! | 5 to 7 | [`rules`] rewrites the stored genesis file. The tables of 5 and 6 are valid as they are |
+//! | 5 to 8 | [`into_block_log`] moves the unflushed blocks of a killed node into the block log |
 //! | 5 to 8 | [`to_pages`] rewrites the accounts, slots and trie nodes of a folder as pages |
 //!
 //! Each step commits together with its version. So a crash leaves one whole schema, and the next start continues. The
 //! pages take many commits, so they come after the version, which keeps older releases from changing their source.
 
+pub mod numbered_logs;
 pub(crate) mod one_file;
 pub(crate) mod rules;
 
 use std::path::Path;
 
+use alloy_eips::BlockNumHash;
 use redb::ReadableDatabase as _;
 use warpline_primitives::{Account, StateSource as _};
 
 use crate::{
-    Database, StorageError, Writer,
+    BlockReader, Database, StorageError, Writer, block_log,
     directory::{self, Lock},
-    store::{Batch, Disk, Tables as _},
+    store::{Batch, Disk, Tables as _, Tail},
     tables::{FILE_NAME, SCHEMA_VERSION, Table},
 };
 
@@ -58,6 +61,25 @@ pub(crate) fn to_newest(writer: &mut Writer, found: u32) -> Result<(), StorageEr
     }
     // An older release would read the new names as other rules, and would miss the pages. The version locks it out.
     writer.put_newest_schema()
+}
+
+/// Appends the blocks of an older release's log to the block log, whose replay then restores them.
+pub(crate) fn into_block_log(database: &Database, mut tail: Tail) -> Result<(), StorageError> {
+    if !tail.records.is_empty()
+        && let Some((mut log, choices)) = database.open_log(block_log::FOLDER)?
+        // The open log of a consensus client has these blocks and later ones. Its last choice must stay the last.
+        && choices.last().is_none_or(|last| last.is_closed() || last.finals.is_none())
+    {
+        let finals = choices.last().and_then(|last| last.finals);
+        for record in tail.records.drain(..) {
+            let block = BlockReader::new(record)?.truncated(usize::MAX)?;
+            log.add(&block)?;
+            log.choose(BlockNumHash::new(block.number(), block.hash), finals)?;
+        }
+        // This confirms no block. The database knows how far the old log had confirmed them.
+        log.fsync()?;
+    }
+    tail.remove_marker()
 }
 
 /// Completes the pages of a database that has the newest version.

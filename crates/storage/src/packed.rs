@@ -14,7 +14,6 @@ use alloy_consensus::constants::{EMPTY_OMMER_ROOT_HASH, EMPTY_ROOT_HASH};
 use alloy_eips::eip7685::EMPTY_REQUESTS_HASH;
 use alloy_primitives::{Address, B64, B256, Bloom, Bytes, U256, keccak256};
 use alloy_rlp::{EMPTY_LIST_CODE, Header, RlpDecodable, RlpEncodable, encode};
-use rayon::prelude::*;
 
 use crate::{
     StorageError, StoredHeader,
@@ -25,8 +24,6 @@ use crate::{
 
 /// The transactions in a chunk. Reading one of them decompresses all.
 pub(crate) const TRANSACTIONS_PER_CHUNK: usize = 32;
-/// Below this number of chunks, waking another thread costs more than it saves.
-const CHUNKS_PER_JOB: usize = 2;
 const SENDER_BYTES: usize = 20;
 /// One read of this size gets most outlines.
 const FIRST_READ_BYTES: usize = 1024;
@@ -73,32 +70,11 @@ pub(crate) enum Packing {
     /// In memory, compression would cost more time than it saves space.
     Plain,
     Compressed,
-    /// As `Compressed`, on the current rayon pool. A commit must not use this: the pool's threads
-    /// can be waiting for the commit, which would deadlock.
-    Parallel,
 }
 
 impl Packing {
     pub(crate) fn of(batch: &Batch) -> Self {
         if batch.is_on_disk() { Self::Compressed } else { Self::Plain }
-    }
-
-    /// The fastest way to compress a block with this number of `transactions`.
-    pub(crate) const fn fastest(transactions: usize) -> Self {
-        if transactions < 2 * CHUNKS_PER_JOB * TRANSACTIONS_PER_CHUNK {
-            Self::Compressed
-        } else {
-            Self::Parallel
-        }
-    }
-
-    /// Runs both closures, in parallel only for `Parallel`.
-    pub(crate) fn join<A: Send, B: Send>(
-        self,
-        one: impl FnOnce() -> A + Send,
-        other: impl FnOnce() -> B + Send,
-    ) -> (A, B) {
-        if self == Self::Parallel { rayon::join(one, other) } else { (one(), other()) }
     }
 }
 
@@ -130,15 +106,8 @@ pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Dec
     };
     let (count, mut access_list) =
         (transactions.len().max(receipts.len()).div_ceil(TRANSACTIONS_PER_CHUNK), Vec::new());
-    let ((), framed): (_, Result<Vec<_>, DecodeError>) = packing.join(
-        || block.access_list.iter().for_each(|list| append_frame(&mut access_list, list, &[])),
-        || match packing {
-            Packing::Parallel => {
-                (0..count).into_par_iter().with_min_len(CHUNKS_PER_JOB).map(chunk).collect()
-            }
-            _ => (0..count).map(chunk).collect(),
-        },
-    );
+    block.access_list.iter().for_each(|list| append_frame(&mut access_list, list, &[]));
+    let framed: Result<Vec<_>, DecodeError> = (0..count).map(chunk).collect();
     let (framed, mut senders, mut chunks) = (framed?, Vec::new(), Vec::new());
     let (mut end, mut gas, mut logs) = (0, 0, 0);
     for (chunk_senders, data, gas_after, chunk_logs) in &framed {
@@ -375,39 +344,4 @@ impl PackedBlock {
 
 fn decode_usize(bytes: [u8; 8]) -> usize {
     usize::try_from(u64::from_be_bytes(bytes)).unwrap_or(usize::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use alloy_consensus::{Receipt, ReceiptEnvelope};
-    use alloy_primitives::Log;
-
-    use super::*;
-
-    #[test]
-    fn several_threads_make_the_same_record_as_one() {
-        let receipt = |gas| Receipt {
-            status: true.into(),
-            cumulative_gas_used: gas,
-            logs: vec![Log::default()],
-        };
-        let receipts =
-            Vec::from_iter((0..333).map(|gas| ReceiptEnvelope::Legacy(receipt(gas).into())));
-        let header = StoredHeader {
-            header: Default::default(),
-            hash: B256::ZERO,
-            total_difficulty: U256::ZERO,
-        };
-        let block = BlockValues {
-            header: header.encode(),
-            body: encode(vec![Vec::from_iter(0..receipts.len())]),
-            senders: vec![7; SENDER_BYTES * receipts.len()],
-            receipts: codec::encode_receipts(&receipts),
-            access_list: Some(vec![1; 999]),
-        };
-        assert_eq!(
-            pack(&block, Packing::Parallel).unwrap(),
-            pack(&block, Packing::Compressed).unwrap()
-        );
-    }
 }

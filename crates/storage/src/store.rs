@@ -14,7 +14,6 @@ mod cursor;
 mod disk;
 mod faults;
 mod foreign;
-mod log;
 mod manifest;
 mod memory;
 mod memtable;
@@ -28,6 +27,7 @@ pub(crate) mod salvage;
 mod segments;
 mod sorted_file;
 mod spill;
+mod tail;
 mod tree;
 
 use std::{
@@ -43,10 +43,10 @@ pub(crate) use self::{
     batch::{Batch, PartialBatch},
     cursor::Cursor,
     disk::Disk,
-    log::{BlockId, has_log},
+    faults::Faults,
     memory::Memory,
     record::{Record, has_transactions},
-    segments::RecordLocation,
+    tail::{BlockId, Tail, has_tail},
 };
 use crate::{StorageError, codec::DecodeError, tables::Table};
 

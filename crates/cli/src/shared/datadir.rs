@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use clap::Args;
 use indicatif::ProgressBar;
 use warpline_engine::EngineConfig;
-use warpline_node::{Chain, ChainOptions, History, OpenError, Quarantine, has_log};
+use warpline_node::{Chain, ChainOptions, History, OpenError, Quarantine};
 use warpline_storage::{Database, DatabaseOptions, SCHEMA_VERSION, StorageError, View};
 use warpline_terminal::{Printer, spinner};
 
@@ -110,7 +110,7 @@ pub(crate) fn open_recovered(
     options: DatabaseOptions,
 ) -> anyhow::Result<Database> {
     let database = Database::open(directory, options)?;
-    if has_log(directory) || database.view()?.lost_until().is_some() {
+    if Database::has_log(directory) || database.view()?.lost_until().is_some() {
         // Opening the chain restores the blocks that a killed node had not written.
         Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?
             .check_complete()?;
@@ -123,7 +123,7 @@ pub(crate) fn replay_would_migrate(
     directory: &Path,
     options: DatabaseOptions,
 ) -> anyhow::Result<bool> {
-    if !directory.join(Database::FOLDER_NAME).is_dir() || !has_log(directory) {
+    if !directory.join(Database::FOLDER_NAME).is_dir() || !Database::has_log(directory) {
         return Ok(false);
     }
     let unverified = DatabaseOptions { check_integrity: false, ..options };

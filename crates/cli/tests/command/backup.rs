@@ -181,7 +181,7 @@ fn the_backup_of_a_killed_earlier_release_keeps_its_files_and_all_blocks() {
     for name in ["4da4289e/node", "4bf447b9/node", "6428e37b/node"] {
         let sample = sample(name);
         let folder = sample.path();
-        assert!(warpline_node::has_log(&folder.join("data")), "{name}");
+        assert!(Database::has_log(&folder.join("data")), "{name}");
         let said = stderr(&run(folder, "db backup backup --datadir data").success());
         assert!(said.contains("keeps the format of its release"), "{said}");
         assert_refused(folder, "db check --datadir backup", "db restore");

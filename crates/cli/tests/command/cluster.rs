@@ -162,6 +162,27 @@ fn an_operator_builds_changes_and_recovers_a_cluster() {
     assert_has(&survivor, &receipt);
 }
 
+#[cfg(unix)]
+#[test]
+fn a_member_that_was_paused_denies_no_payment() {
+    let cluster = Cluster::new(sample("6428e37b/cluster"));
+    let nodes = [0, 1, 2].map(|machine| cluster.start(machine));
+    retry(|| cluster.try_order(0, &format!("handover {}", ADDRESSES[0])));
+    let lookup = |hash: &Value| nodes[2].call("eth_getTransactionReceipt", &json!([hash]));
+    let unknown = json!(alloy_primitives::B256::ZERO);
+    retry(|| lookup(&unknown).get("result").map(drop).ok_or("not ready".into()));
+    nodes[2].child.signal("STOP");
+    let receipt = send_next(&nodes[0], cluster.path());
+    // The pause must be longer than a member's lease. A longer one changes nothing.
+    std::thread::sleep(std::time::Duration::from_millis(2500));
+    nodes[2].child.signal("CONT");
+    retry(|| {
+        let answer = lookup(&receipt["transactionHash"]);
+        assert_ne!(answer.get("result"), Some(&Value::Null));
+        answer.get("result").map(drop).ok_or(answer.to_string())
+    });
+}
+
 #[test]
 fn the_killed_cluster_of_an_earlier_release_continues_and_heals_a_member() {
     for name in [

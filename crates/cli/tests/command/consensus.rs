@@ -167,6 +167,29 @@ fn valid_and_final_blocks_survive_a_kill() {
 }
 
 /// Runs `warpline db` in `folder`, and returns its warnings.
+#[test]
+fn a_start_executes_a_side_block_only_when_a_request_names_it() {
+    let folder = TempDir::new().unwrap();
+    let proposer = Driven::start(folder.path(), "proposer", &[]);
+    let blocks = proposer.make_chain(3);
+    let node = Driven::start(folder.path(), "node", &[]);
+    blocks.iter().for_each(|block| assert_eq!(node.send(block), "VALID"));
+    drop(node);
+    let mut node = Driven::start(folder.path(), "node", &["--metrics=127.0.0.1:0"]);
+    let metrics = node.node.announced("metrics: http://");
+    let executed = || {
+        let page = crate::node::page(metrics.trim_end_matches("/metrics"), "/metrics");
+        let count =
+            |line: &str| line.strip_prefix("warpline_engine_execute_seconds_count ")?.parse().ok();
+        page.lines().find_map(count).unwrap_or(0)
+    };
+    assert_eq!(executed(), 0);
+    let found = node.node.call("eth_getBlockByHash", &json!([blocks[1]["blockHash"], false]));
+    assert_eq!((&found["result"]["hash"], executed()), (&blocks[1]["blockHash"], 2));
+    let bodies = node.call("engine_getPayloadBodiesByHashV1", &json!([[blocks[2]["blockHash"]]]));
+    assert_eq!((bodies[0].is_object(), executed()), (true, 3));
+}
+
 fn db(folder: &Path, words: &str) -> String {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_warpline"));
     let output = command.current_dir(folder).arg("db").args(words.split(' ')).output().unwrap();

@@ -66,6 +66,21 @@ impl World {
         )
     }
 
+    /// The first file of a node's block log.
+    fn log_of(&self, name: &str) -> std::path::PathBuf {
+        let files = files_in(&self.path().join(name).join("consensus")).unwrap();
+        files.into_keys().next().unwrap()
+    }
+
+    /// Flips a bit in the logged block of this payment.
+    fn damage_log(&self, name: &str, nonce: u64) {
+        let mut bytes = fs::read(self.log_of(name)).unwrap();
+        let raw = payment(nonce).raw;
+        let start = bytes.windows(raw.len()).position(|window| *window == raw[..]).unwrap();
+        bytes[start] ^= 1;
+        fs::write(self.log_of(name), bytes).unwrap();
+    }
+
     /// Flips a bit in the middle of the first segment file with blocks.
     fn damage(&self, name: &str) {
         let path = self.path().join(name).join(FIRST_SEGMENT);
@@ -204,7 +219,7 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
     };
     drop(sequencer);
     // Only the log has the blocks.
-    world.damage("primary");
+    world.damage_log("primary", 2);
     for command in ["node --mine auto", "db backup backup"] {
         world.refuses(
             &format!("{command} --datadir primary"),
@@ -229,6 +244,44 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
         "needs another node",
     );
     heals("--db.heal");
+}
+
+#[test]
+fn a_sequencer_whose_log_is_cut_or_gone_replaces_no_block() {
+    let world = World::new();
+    for (name, lost) in [("cut", "blocks 3 to 3"), ("gone", "blocks 1 to 3")] {
+        let sequencer = world.start(name, "--mine auto");
+        sequencer.pay(0);
+        sequencer.pay(1);
+        let log = fs::File::options().write(true).open(world.log_of(name)).unwrap();
+        let length = log.metadata().unwrap().len();
+        sequencer.pay(2);
+        drop(sequencer);
+        match name {
+            "cut" => log.set_len(length).unwrap(),
+            _ => fs::remove_dir_all(world.path().join(name).join("consensus")).unwrap(),
+        }
+        for command in ["db backup backup", "node --mine auto", "node --mine auto"] {
+            world.refuses(&format!("{command} --datadir {name}"), &format!("{lost} are lost"));
+        }
+    }
+}
+
+#[test]
+fn a_damaged_sequencer_takes_the_blocks_that_no_follower_has_from_its_log() {
+    let world = World::new();
+    let sequencer = world.start("primary", "--mine auto");
+    let follower = world.start("follower", &format!("--follow {}", sequencer.url()));
+    follower.pay(0);
+    drop(follower);
+    let receipts = [1, 2].map(|nonce| sequencer.pay(nonce));
+    drop(sequencer);
+    world.damage_log("primary", 0);
+    fs::write(world.path().join("primary/warpline.db/tree/current"), "damaged").unwrap();
+    let behind = world.start("follower", "");
+    let healed = world.start("primary", &format!("--mine auto --db.heal --peer {}", behind.url()));
+    healed.await_ready();
+    assert_eq!([1, 2].map(|nonce| healed.receipt(nonce)), receipts);
 }
 
 #[test]
@@ -261,6 +314,7 @@ fn healing_takes_only_the_own_chain_and_keeps_the_mempool() {
     run(world.path(), "db check --datadir primary").success();
     fs::remove_dir_all(world.path().join("primary/warpline.db.damaged")).unwrap();
     fs::remove_file(world.path().join("primary").join(FIRST_SEGMENT)).unwrap();
+    fs::remove_dir_all(world.path().join("primary/consensus")).unwrap();
     refuses(&empty, "it lacks the blocks 1 to 6");
     world.start("primary", &format!("{} --db.give-up-after 0", heal(&empty))).await_ready();
 }

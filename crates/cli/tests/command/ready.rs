@@ -1,6 +1,6 @@
 //! `/ready` and `eth_syncing` of real processes.
 
-use std::{fs, io::Write as _, path::Path};
+use std::{fs, io::Write as _, path::Path, process::Command};
 
 use serde_json::{Value, json};
 use warpline_testkit::{
@@ -21,7 +21,12 @@ pub(crate) struct Watched {
 
 impl Watched {
     pub(crate) fn start(data: &Path, arguments: &[&str]) -> Self {
-        let mut node = Node::start(data, &[&["--metrics", "127.0.0.1:0"], arguments].concat());
+        Self::start_with(Command::new(crate::program()), data, arguments)
+    }
+
+    pub(crate) fn start_with(program: Command, data: &Path, arguments: &[&str]) -> Self {
+        let arguments = [&["--metrics", "127.0.0.1:0"], arguments].concat();
+        let mut node = Node::start_with(program, data, &arguments);
         node.child.drain_stderr();
         Self { metrics: node.announced("metrics: http://"), node }
     }
@@ -80,22 +85,9 @@ fn a_node_is_ready_only_after_a_complete_import() {
 }
 
 #[test]
-fn a_maker_that_cannot_make_blocks_is_not_ready() {
+fn a_maker_whose_clock_is_behind_its_head_is_not_ready() {
     let sample = sample("420feae/node");
     let folder = sample.path();
-    let sequencer = Watched::start(&folder.join("data"), &["--mine", "auto"]);
-    sequencer.await_ready();
-    // The node cannot create the file that marks its log.
-    let obstacle = folder.join("data/warpline.db/confirmed");
-    fs::create_dir(&obstacle).unwrap();
-    sequencer.node.call(
-        "eth_sendRawTransaction",
-        &json!([fs::read_to_string(folder.join("next.hex")).unwrap()]),
-    );
-    sequencer.await_state(503, "blocks cannot be written", false);
-    fs::remove_dir(obstacle).unwrap();
-    sequencer.await_ready();
-
     let mut genesis = read_json(&folder.join("genesis.json"));
     genesis["timestamp"] = json!("0xffffffff");
     genesis["config"]["equalTimestamps"] = json!(false);

@@ -1,6 +1,8 @@
 //! Keeps housekeeping out of the way of answers.
 
-use std::{thread, time::Duration};
+use std::{panic::resume_unwind, thread, time::Duration};
+
+use parking_lot::Mutex;
 
 /// The delay of background work after a new head, so that the RPC answer gets a core first. A caller that needs the
 /// result ends the delay.
@@ -17,6 +19,24 @@ pub(super) fn after_answer(work: impl FnOnce() + Send + 'static) {
         thread::sleep(AFTER_ANSWER);
         work();
     });
+}
+
+/// Runs `other` on a thread with this name, while this thread runs `own`. If no thread can start, `other` runs first.
+pub(crate) fn beside<A: Send, B>(
+    name: &str,
+    other: impl FnOnce() -> A + Send,
+    own: impl FnOnce() -> B,
+) -> (A, B) {
+    let other = Mutex::new(Some(other));
+    let run_other = || other.lock().take().expect("only one of the two threads runs it")();
+    thread::scope(|scope| {
+        let Ok(thread) = thread::Builder::new().name(name.into()).spawn_scoped(scope, run_other)
+        else {
+            return (run_other(), own());
+        };
+        let own = own();
+        (thread.join().unwrap_or_else(|panic| resume_unwind(panic)), own)
+    })
 }
 
 /// Whether a block is large enough to give a part of its work to another thread.

@@ -10,7 +10,7 @@ use warpline_replay::Rejection;
 use warpline_storage::StorageError;
 
 use super::{
-    Arrival, Chain, ChainView, ImportError, Imported, IncomingBlock, metrics,
+    Arrival, Chain, ChainView, ImportError, Imported, IncomingBlock, metrics, peg,
     recent::RecentBlock,
     tree::{self, Blocks, MAX_BLOCKS, MAX_BYTES, MAX_DISTANCE},
     tries::WarmTrie,
@@ -65,7 +65,7 @@ impl Chain {
             self.spare_memory.refill();
         }
         if inserted.is_ok() && purpose == Purpose::Answer {
-            self.logs.sync()?;
+            self.sync_log()?;
         }
         inserted
     }
@@ -79,7 +79,7 @@ impl Chain {
         self.refresh();
         let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
         if let Some(known) = self.branch(hash)? {
-            self.logs.add(&known.blocks)?;
+            self.log_side_blocks(&known.blocks)?;
             self.writer.with_tree(|tree| tree.accept(hash));
             return Ok(Imported::Known);
         }
@@ -87,13 +87,13 @@ impl Chain {
         if parent != self.head().hash && number < head.saturating_sub(MAX_DISTANCE) {
             return Err(ImportError::TooFarBehind { number, head, max: MAX_DISTANCE });
         }
-        if self.logs.is_active() {
+        if self.client_log().is_some() {
             self.check_space()?;
             // The payload waits for a slow disk, so that its fork choice need not.
             self.writer.wait_for_room()?;
         }
         let branch = self.executed_branch(parent)?.ok_or(Rejection::UnknownParent { parent })?;
-        self.logs.add(&branch.blocks)?;
+        self.log_side_blocks(&branch.blocks)?;
         self.execute_on(&self.view.on_branch(branch.ancestor, &branch.blocks)?, arrival, purpose)?;
         Ok(Imported::SideBranch)
     }
@@ -130,7 +130,7 @@ impl Chain {
     pub(super) fn executed_branch(&mut self, hash: B256) -> Result<Option<Branch>, ImportError> {
         let Some(Branch { ancestor, mut blocks }) = self.branch(hash)? else { return Ok(None) };
         if ancestor < self.head().header.number {
-            self.check_revert_to(ancestor)?;
+            peg::check_revert(self, ancestor)?;
         }
         for index in 0..blocks.len() {
             if !blocks[index].has_state_on(ancestor.min(self.view.stored_number())) {
@@ -230,7 +230,7 @@ impl Chain {
             self.writer.with_tree(|it| Some(it.orphans.get(hash)?.block().header.parent_hash))
         };
         // Each hash covers that of the parent, so there is no cycle.
-        while let Some(parent) = of_orphan(hash).or_else(|| self.logs.parent_of(hash))
+        while let Some(parent) = of_orphan(hash).or_else(|| self.client_log()?.parent_of(hash))
             && self.header_of(hash)?.is_none()
         {
             waiting.push(hash);
@@ -243,6 +243,33 @@ impl Chain {
     /// Returns a [waiting](Self::waiting_until) block. `None` if its record is damaged.
     pub(crate) fn waiting(&self, hash: B256) -> Result<Option<Arrival>, StorageError> {
         let orphan = self.writer.with_tree(|tree| tree.orphans.get(hash).cloned());
-        orphan.map_or_else(|| self.logs.read(hash), |orphan| Ok(Some(orphan)))
+        match (orphan, self.client_log()) {
+            (None, Some(log)) => log.read(hash),
+            (orphan, _) => Ok(orphan),
+        }
+    }
+
+    /// Executes a [dormant](super::tree::BlockTree::dormant) block with its ancestors. If that fails, it gets another
+    /// try when the consensus client names it.
+    pub(crate) fn wake(&mut self, hash: B256) {
+        if !self.reader().is_dormant(hash) {
+            return;
+        }
+        let mut execute = || {
+            for waiting in self.waiting_until(hash)?.1 {
+                let Some(block) = self.waiting(waiting)? else { break };
+                self.insert(block, Purpose::Ancestor)?;
+            }
+            Ok::<_, ImportError>(())
+        };
+        if let Err(error) = execute() {
+            tracing::warn!(%hash, %error, "a side block is not restored");
+        }
+        self.writer.with_tree(|tree| tree.dormant.remove(&hash));
+    }
+
+    /// A consensus client does not send a valid block again, so the log keeps it.
+    fn log_side_blocks(&self, blocks: &[Arc<RecentBlock>]) -> Result<(), StorageError> {
+        self.client_log().map_or(Ok(()), |log| log.add(blocks))
     }
 }

@@ -27,6 +27,7 @@ use super::{
     Chain, ExpectedReads, NewBlock, SealedBlock, background,
     execute::Executed,
     metrics::{self, Phase, timed},
+    peg,
     read_pool::{ReadPool, State},
     recent::RecentBlock,
 };
@@ -140,8 +141,7 @@ impl Chain {
         self.refresh();
         let mut forced_count = 0;
         if destiny != Destiny::Preview {
-            self.prepare_attributes(&mut attributes)?;
-            forced_count = self.prepend_forced(&attributes, &mut candidates)?;
+            forced_count = peg::prepare(self, &mut attributes, &mut candidates)?;
         }
         if forced_count > 0 {
             // A time limit must not leave out a forced withdrawal, which may be at its deadline.
@@ -164,7 +164,7 @@ impl Chain {
             state.append(output.state);
             output.state = state;
         }
-        self.apply_peg_changes(&draft, &self.view.state(), &mut output.state)?;
+        peg::add_changes(self, &draft, &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
         let parent_stays = !destiny.is_head(included.len());
         let mut trie = self.tries.get_mut().after(&self.view, parent_stays)?;
@@ -173,7 +173,7 @@ impl Chain {
         let (mut block, executed) =
             complete(&parent, block, output, &mut trie.trie, &self.read_pool)?;
         if destiny != Destiny::Preview {
-            self.sign(&mut block)?;
+            peg::sign(self, &mut block)?;
         }
         let executed = Arc::new(RecentBlock::new(block, executed, &self.view));
         let block = Arc::clone(&executed.contents.block);

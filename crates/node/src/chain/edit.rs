@@ -14,8 +14,9 @@ use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{AccountDiff, Slots, StateDiff, StateSource as _};
 use warpline_storage::StoredHeader;
 
-use super::{Chain, ImportError, branch::Branch, layers::Layers, tree::BlockTree};
-use crate::peg::Refusal;
+use super::{
+    Chain, ImportError, branch::Branch, head::announce, layers::Layers, peg, tree::BlockTree,
+};
 
 /// A change of an account without a transaction, such as `anvil_setBalance`. It applies on top of
 /// the head, and the next block contains it.
@@ -64,9 +65,7 @@ impl Chain {
     /// # Errors
     /// Fails if the account cannot be read, or if the chain is a Bitcoin sidechain (has a peg).
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), ImportError> {
-        if self.peg.is_some() {
-            return Err(Refusal::Development.into());
-        }
+        peg::check_edit(self)?;
         let view = self.reader().view();
         let state = view.state();
         let mut account = state.account(address)?.unwrap_or_default();
@@ -118,7 +117,7 @@ impl Chain {
         if self.view.hash(snapshot.number)? != Some(snapshot.hash) {
             return Ok(false);
         }
-        self.check_revert_to(snapshot.number)?;
+        peg::check_revert(self, snapshot.number)?;
         let mut removed = Vec::new();
         if snapshot.hash != self.head().hash {
             removed =
@@ -131,7 +130,8 @@ impl Chain {
         self.publish_rules();
         if !removed.is_empty() {
             self.reader().record_revert(snapshot.number);
-            self.announce(&removed, &[]);
+            announce(self.events.as_ref(), snapshot.number, &removed, &[]);
+            self.note_tries(&[]);
         }
         Ok(true)
     }

@@ -12,7 +12,7 @@ use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
-    Arrival, Chain, ImportError, IncomingBlock, Purpose, metrics,
+    Arrival, Chain, ImportError, IncomingBlock, Purpose, metrics, peg,
     read_pool::State,
     steps::{Execution, NodeSteps},
 };
@@ -67,7 +67,7 @@ impl Chain {
         let mut incoming = if recovers { arrival.incoming } else { self.recovered(arrival)? };
         let block = &incoming.block;
         self.check(&incoming, parent, &rules)?;
-        self.check_deadlines(block, &parent.header, &state)?;
+        peg::check_block(self, block, &parent.header, &state)?;
         let senders = match recovers {
             true => PendingSenders::unknown(block, self.config.rules_at_genesis()),
             false => {
@@ -83,8 +83,10 @@ impl Chain {
             state,
         };
         let validate = || pipeline::validate(&steps, senders, trie);
-        let (senders, Execution { output, roots, .. }, (updates, trie)) =
-            self.logs.add_during(block, purpose == Purpose::Answer, validate)?;
+        let (senders, Execution { output, roots, .. }, (updates, trie)) = match self.client_log() {
+            Some(log) => log.add_during(block, purpose == Purpose::Answer, validate)?,
+            None => validate()?,
+        };
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
         let receipts = match roots {
             Some(roots) => pre_byzantium_receipts(&output.receipts, &roots),
@@ -126,8 +128,7 @@ impl Chain {
                 ethash.verify(header).map_err(Rejection::Seal)?;
             }
         }
-        rules.validate_transactions(block).map_err(Rejection::Body)?;
-        Ok(self.check_peg(block, &parent.header)?)
+        Ok(rules.validate_transactions(block).map_err(Rejection::Body)?)
     }
 
     /// Returns the ancestors that the check of ommers needs, parent first, and the hashes of the

@@ -1,7 +1,7 @@
 //! Health checks of the database: lost blocks, damaged files and free disk space.
 //!
 //! A failed check raises a [concern](crate::Concern). A node that lacks confirmed blocks is
-//! [healing](super::durability). An unfit node answers no calls, because its state may be wrong.
+//! [healing](super::recovery). An unfit node answers no calls, because its state may be wrong.
 
 use warpline_storage::{Space, StorageError};
 

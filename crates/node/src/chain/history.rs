@@ -8,7 +8,6 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use alloy_eips::BlockNumHash;
 use warpline_storage::{Durability, StorageError, Writer};
 
 use super::{Chain, ChainView};
@@ -49,8 +48,8 @@ pub(super) struct Expiry {
     history: History,
     /// See [`ChainOptions::keep_states`](super::ChainOptions::keep_states).
     pub(super) keep_states: Option<u64>,
-    /// On a Bitcoin sidechain, the last block that its two-way peg has made final. `None` on other chains.
-    peg_finalized: Option<u64>,
+    /// A block from which everything stays, whatever the view calls final.
+    kept_from: Option<u64>,
     /// The blocks before the head that stay in each mode.
     min_blocks: u64,
     /// Whether to keep the state before a recent clock jump, for a rewind. The clients of a
@@ -79,7 +78,7 @@ impl Expiry {
         };
         // A reorganisation can go back to the last final block, and needs its state.
         let last_final =
-            view.finality().finalized(head).unwrap_or(0).min(self.peg_finalized.unwrap_or(head));
+            view.finality().finalized(head).unwrap_or(0).min(self.kept_from.unwrap_or(head));
         let first_state = first_state.min(last_final).min(head.saturating_sub(MIN_STATES));
         let blocks = blocks.min(first_state).min(head.saturating_sub(self.min_blocks));
         let first_state =
@@ -169,13 +168,11 @@ impl Chain {
     /// Lets the chain remove older history while it writes new blocks. Nothing brings that history back.
     pub fn set_history(&mut self, history: History) {
         self.writer.change_expiry(|it| (it.history, it.keeps_state_before_jump) = (history, true));
-        self.peg().inspect(|guard| self.keep_from(guard.record().prune_limit()));
     }
 
-    /// Keeps everything from the last final block of a peg on.
-    pub(super) fn keep_from(&self, last_final: Option<BlockNumHash>) {
-        self.writer
-            .change_expiry(|it| it.peg_finalized = Some(last_final.unwrap_or_default().number));
+    /// Keeps everything from block `number` on.
+    pub(super) fn keep_from(&self, number: u64) {
+        self.writer.change_expiry(|expiry| expiry.kept_from = Some(number));
     }
 
     /// Keeps the blocks that the Raft log of a cluster can repeat.

@@ -1,99 +1,189 @@
-//! Files of checksummed, versioned records, such as the certificates.
+//! Connects a chain to its [block log](warpline_storage::block_log). Each block enters that log before readers see it.
 //!
-//! ```text
-//! record   a frame with the payload
-//! payload  RLP of the content ++ RLP of the version (absent: 1)
-//! ```
-//!
-//! A frame adds a length and a checksum. Later versions may change only the content, so every release can tell a newer
-//! record from a damaged one. The version comes last, because the old release at commit 420feae knows no versions and
-//! ignores trailing bytes.
+//! Failures of the log go to the health check.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
+use std::{sync::Arc, time::Duration};
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::B256;
+use parking_lot::Mutex;
+use warpline_primitives::RecoveredBlock;
+use warpline_storage::{
+    StorageError,
+    block_log::{self, BlockLog, Choice, FinalBlocks, LoggedBlock},
 };
 
-use alloy_consensus::{Block, BlockBody};
-use alloy_rlp::{Decodable, Encodable};
-use warpline_format::{Newer, frame};
-use warpline_primitives::{RecoveredBlock, Transaction};
-use warpline_storage::StorageError;
+use super::{
+    Arrival, Chain, ImportError, IncomingBlock, background, recent::RecentBlock, tree::MAX_DISTANCE,
+};
+use crate::{Concern, Health};
 
-/// The version of a record's content.
-const VERSION: u32 = 1;
+/// The node is not ready while a write or a sync of the log takes longer.
+const MAX_LOG_TIME: Duration = Duration::from_secs(30);
 
-/// Why an intact record cannot be read. Going on without it would lose blocks that clients have seen.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum UnknownRecord {
-    #[error(transparent)]
-    Newer(#[from] Newer),
-    #[error(
-        "{} has an intact record that does not fit format version {VERSION}: start and stop the \
-         warpline that wrote it. The file is unchanged",
-        .0.display()
-    )]
-    Layout(PathBuf),
+/// Who chooses the head of a chain. That decides what its log must promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decider {
+    /// The node itself, as a sequencer or a follower. The log confirms each block.
+    Node,
+    /// A cluster. Its Raft log has confirmed each block, so this log needs no fsync.
+    Cluster,
+    /// A consensus client. The log also has the valid blocks of other branches, and the final block.
+    Client,
 }
 
-impl UnknownRecord {
-    pub(super) fn in_file(self, path: &Path) -> StorageError {
-        StorageError::UnknownFormat { path: path.to_owned(), source: Box::new(self) }
+/// The open log of a chain. Clones share it.
+#[derive(Clone, Debug)]
+pub(super) struct Log {
+    files: Arc<Mutex<BlockLog>>,
+    pub(super) decider: Decider,
+    health: Health,
+}
+
+/// Returns the block `hash` of `log`, ready for an import. `None` if it is missing or damaged.
+pub(super) fn read(log: &mut BlockLog, hash: B256) -> Result<Option<Arrival>, StorageError> {
+    Ok(log.read(hash)?.and_then(|logged| match logged {
+        LoggedBlock::Signed(rlp) => Arrival::decode(&rlp).ok(),
+        LoggedBlock::Executed(block) => {
+            Some(IncomingBlock { block: *block, encoded_len: None }.into())
+        }
+    }))
+}
+
+impl Log {
+    fn write(
+        &self,
+        write: impl FnOnce(&mut BlockLog) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let log = &mut *self.files.lock();
+        self.health.watch_write(Concern::BlockLog, MAX_LOG_TIME, || write(log))
+    }
+
+    /// Appends those of the valid `blocks` that the log lacks.
+    pub(super) fn add(&self, blocks: &[Arc<RecentBlock>]) -> Result<(), StorageError> {
+        self.write(|log| blocks.iter().try_for_each(|block| log.add(&block.contents.block)))
+    }
+
+    /// Appends `block` on another thread while `validate` executes it. That thread also `syncs` the log.
+    pub(super) fn add_during<T>(
+        &self,
+        block: &RecoveredBlock,
+        syncs: bool,
+        validate: impl FnOnce() -> Result<T, ImportError>,
+    ) -> Result<T, ImportError> {
+        if self.files.lock().index().is_valid(block.hash) {
+            return validate();
+        }
+        let append = |log: &mut BlockLog| {
+            log.append(block)?;
+            if syncs { log.sync() } else { Ok(()) }
+        };
+        let (appended, validated) = background::beside("log", || self.write(append), validate);
+        appended?;
+        self.write(|log| log.judge(block.hash, validated.is_ok()))?;
+        validated
+    }
+
+    /// Appends the choice of `head`, with the `blocks` that lead to it. By default, the choice of a consensus client
+    /// repeats its last final blocks.
+    pub(super) fn choose(
+        &self,
+        blocks: &[Arc<RecentBlock>],
+        head: BlockNumHash,
+        finals: Option<FinalBlocks>,
+    ) -> Result<(), StorageError> {
+        self.add(blocks)?;
+        self.write(|log| {
+            let finals = finals.or_else(|| log.index().choice()?.finals).unwrap_or_default();
+            log.choose(head, (self.decider == Decider::Client).then_some(finals))
+        })
+    }
+
+    /// Confirms the last choice.
+    pub(super) fn sync(&self) -> Result<(), StorageError> {
+        self.write(BlockLog::sync)
+    }
+
+    pub(super) fn parent_of(&self, hash: B256) -> Option<B256> {
+        self.files.lock().index().parent_of(hash)
+    }
+
+    pub(super) fn read(&self, hash: B256) -> Result<Option<Arrival>, StorageError> {
+        read(&mut self.files.lock(), hash)
     }
 }
 
-/// Frames `content` as a record.
-pub(super) fn encode_record(content: &impl Encodable) -> Vec<u8> {
-    let mut payload = alloy_rlp::encode(content);
-    VERSION.encode(&mut payload);
-    frame::plain(&payload)
-}
-
-/// The payload of the first record, and the bytes after it. `None` if it is damaged or incomplete.
-pub(super) fn unframe(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    frame::split_plain(bytes).or_else(|| frame::legacy::split_record(bytes))
-}
-
-fn version(mut payload: &[u8]) -> Option<u32> {
-    let content = alloy_rlp::Header::decode(&mut payload).ok()?;
-    match payload.get(content.payload_length..)? {
-        [] => Some(1),
-        mut version => u32::decode(&mut version).ok(),
+impl Chain {
+    /// Logs each later change of the head. A database in memory has no log.
+    ///
+    /// # Errors
+    /// Fails if the earlier blocks cannot be written, or if the log cannot be opened.
+    pub fn log_blocks(&mut self, decider: Decider) -> Result<(), ImportError> {
+        let Some((mut files, _)) = self.database().open_log(block_log::FOLDER)? else {
+            return Ok(());
+        };
+        if decider == Decider::Client {
+            files.migrate(|hash| self.view.number(hash))?;
+            let last = files.index().choice();
+            self.replay(&mut files, last.as_slice())?;
+            let finals = last.and_then(|last| last.finals).unwrap_or_default();
+            self.show_finality(finals)?;
+            let first = finals[1].number.max(self.lowest_side_block() - 1);
+            let mut dormant = Vec::new();
+            for hash in files.index().valid_after(first) {
+                dormant.extend((!self.has(hash)?).then_some(hash));
+            }
+            self.writer.with_tree(|tree| tree.dormant.extend(dormant));
+        }
+        self.finish()?;
+        self.writer.set_decider(decider);
+        let health = self.reader().health().clone();
+        self.log = Some(Log { files: Arc::new(files.into()), decider, health });
+        Ok(())
     }
-}
 
-pub(super) fn content<T: Decodable>(name: &Path, payload: &[u8]) -> Result<T, UnknownRecord> {
-    let layout = || UnknownRecord::Layout(name.to_owned());
-    Newer::check(name, version(payload).ok_or_else(layout)?, VERSION)?;
-    T::decode(&mut &*payload).map_err(|_| layout())
-}
+    /// The log, if a consensus client chooses the head.
+    pub(super) fn client_log(&self) -> Option<&Log> {
+        self.log.as_ref().filter(|log| log.decider == Decider::Client)
+    }
 
-/// Reads a file with one record. Returns `None` if the file is missing or damaged.
-///
-/// Fails if the record has a newer or unknown format.
-pub(super) fn read_record<T: Decodable>(path: &Path) -> Result<Option<T>, StorageError> {
-    let failed = |source| StorageError::Io { path: path.to_owned(), source };
-    let bytes = match fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        read => read.map_err(failed)?,
-    };
-    let Some((payload, _)) = unframe(&bytes) else {
-        tracing::error!(file = %path.display(), "the file is damaged, and is left out");
-        return Ok(None);
-    };
-    let unknown = |error: UnknownRecord| error.in_file(path);
-    content(path, payload).map(Some).map_err(unknown)
-}
+    pub(super) fn sync_log(&self) -> Result<(), StorageError> {
+        self.log.as_ref().map_or(Ok(()), Log::sync)
+    }
 
-/// Encodes a block as RLP.
-pub fn encode_block(block: &RecoveredBlock) -> Vec<u8> {
-    alloy_rlp::encode(plain_block(block))
-}
+    /// Deletes the logged blocks that neither a replay nor a later choice can need.
+    pub(super) fn prune_log(&self) {
+        let Some(log) = &self.log else { return };
+        let flushed = self.writer.last_flushed();
+        let finalized = self.view.finality().finalized(flushed).unwrap_or(0);
+        log.files.lock().prune(finalized.max(flushed.saturating_sub(MAX_DISTANCE + 1)));
+    }
 
-/// Returns a block in the form that Ethereum encodes.
-pub(super) fn plain_block(block: &RecoveredBlock) -> Block<&Transaction> {
-    let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block;
-    let transactions = transactions.iter().map(|tx| tx.inner()).collect();
-    let (ommers, withdrawals) = (ommers.clone(), withdrawals.clone());
-    BlockBody { transactions, ommers, withdrawals }.into_block(header.clone())
+    /// Runs `import` as a group commit, with one fsync at the end. Until then, none of its blocks
+    /// is `finalized`. The blocks must exist elsewhere, because a crash can lose them.
+    pub(crate) fn with_group_commit<T>(
+        &mut self,
+        import: impl FnOnce(&mut Self) -> T,
+    ) -> Result<T, StorageError> {
+        self.writer.defer_sync();
+        let result = import(self);
+        self.sync_log()?;
+        self.writer.end_deferred_sync();
+        Ok(result)
+    }
+
+    /// Writes all blocks to the database, so that other commands need no replay.
+    pub(crate) fn close_log(mut self) -> Result<(), StorageError> {
+        let Some(log) = self.log.take() else { return Ok(()) };
+        self.finish()?;
+        let mut files = log.files.lock();
+        // After a failed choice, the next start decides.
+        let is_followed = |last: &Choice| last.head.hash == self.head().hash;
+        let last = files.index().choice().filter(is_followed);
+        files.close(last)?;
+        if log.decider != Decider::Client {
+            files.prune(self.head().header.number);
+        }
+        Ok(())
+    }
 }

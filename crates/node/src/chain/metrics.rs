@@ -1,10 +1,8 @@
 //! Metrics of the import: blocks, work and time.
-//!
-//! The `PEG_` metrics describe the two-way peg of a Bitcoin sidechain.
 
 use std::{
     sync::Arc,
-    time::{Instant, SystemTime},
+    time::{Duration, Instant, SystemTime},
 };
 
 use metrics::{
@@ -17,7 +15,6 @@ use warpline_storage::{ReadCosts, View};
 use super::{ChainReader, ImportError, Imported};
 use crate::{
     knowledge::Stage,
-    peg::{Guard, Refusal},
     pool::{Pool, PooledTransaction},
 };
 
@@ -43,6 +40,7 @@ const REEXECUTIONS: &str = "warpline_engine_reexecutions_total";
 const VALIDATIONS: &str = "warpline_engine_validations_total";
 const EXECUTE_SECONDS: &str = "warpline_engine_execute_seconds";
 const ROOT_SECONDS: &str = "warpline_root_seconds";
+const SEQUENCER_SECONDS: &str = "warpline_sequencer_block_seconds";
 const READ_POOL_USES: &str = "warpline_read_pool_uses_total";
 const TRIE_SCANS: &str = "warpline_trie_scans_total";
 const SCANNED_LEAVES: &str = "warpline_trie_scanned_leaves_total";
@@ -50,12 +48,6 @@ const PREWARMED: &str = "warpline_prewarmed_transactions_total";
 const COMMIT_SECONDS: &str = "warpline_storage_commit_seconds";
 const FILE_BYTES: &str = "warpline_storage_file_bytes";
 const TABLE_ENTRIES: &str = "warpline_storage_table_entries";
-const PEG_ANCHOR: &str = "warpline_peg_anchor_block";
-const PEG_FINAL: &str = "warpline_peg_final_block";
-const PEG_HAS_ANCHOR: &str = "warpline_peg_has_anchor";
-const PEG_CONNECTED: &str = "warpline_peg_bitcoin_connected";
-const PEG_REPEATED: &str = "warpline_peg_repeated_credits";
-const PEG_REFUSED: &str = "warpline_peg_refused_blocks_total";
 
 /// Registers the descriptions. Call it after the recorder is installed.
 pub(crate) fn describe() {
@@ -92,6 +84,11 @@ pub(crate) fn describe() {
         Unit::Seconds,
         "time from the end of the execution to the state root"
     );
+    describe_histogram!(
+        SEQUENCER_SECONDS,
+        Unit::Seconds,
+        "time of the sequencer's thread for a new block, with its execution and its state root"
+    );
     describe_counter!(
         READ_POOL_USES,
         "executions and loads of trie nodes that have waited for the disk"
@@ -107,12 +104,7 @@ pub(crate) fn describe() {
     describe_histogram!(COMMIT_SECONDS, Unit::Seconds, "time to write the blocks of a transaction");
     describe_gauge!(FILE_BYTES, Unit::Bytes, "size of the files of the database");
     describe_gauge!(TABLE_ENTRIES, "entries in the database, by table");
-    describe_gauge!(PEG_ANCHOR, "number of the last block that Bitcoin anchors");
-    describe_gauge!(PEG_FINAL, "number of the last block that was anchored or has an acceptance");
-    describe_gauge!(PEG_HAS_ANCHOR, "1 if the chain is known to contain the last anchor");
-    describe_gauge!(PEG_CONNECTED, "1 if the bitcoin node answers and is not behind");
-    describe_gauge!(PEG_REPEATED, "1 if the chain has credited a deposit twice");
-    describe_counter!(PEG_REFUSED, "attempts to add a block or branch against the peg's rules");
+    super::peg::metrics::describe();
 }
 
 /// Records the gauges that change without a new block. `now` is Unix time in seconds.
@@ -154,22 +146,6 @@ pub(crate) fn included(transactions: &[Arc<PooledTransaction>]) {
     }
 }
 
-pub(crate) fn peg(guard: &Guard, has_anchor: bool) {
-    let record = guard.record();
-    gauge!(PEG_ANCHOR).set(guard.last_bitcoin_anchor().unwrap_or_default().number as f64);
-    gauge!(PEG_FINAL).set(record.final_block().unwrap_or_default().number as f64);
-    gauge!(PEG_HAS_ANCHOR).set(u8::from(has_anchor));
-    gauge!(PEG_CONNECTED).set(u8::from(guard.check_connection().is_ok()));
-    gauge!(PEG_REPEATED).set(u8::from(record.repeated_at().is_some()));
-    // An alert sees the first increase only if the counter exists before.
-    counter!(PEG_REFUSED).increment(0);
-}
-
-/// Counts a block that the peg's rules reject as invalid. A block that cannot be checked yet does not count.
-pub(crate) fn refused(refusal: &Refusal) {
-    counter!(PEG_REFUSED).increment(u64::from(refusal.is_invalid()));
-}
-
 /// The timed phases of an import.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Phase {
@@ -194,6 +170,10 @@ pub(super) fn timed<T>(phase: Phase, work: impl FnOnce() -> T) -> T {
     let result = work();
     histogram!(phase.name()).record(start.elapsed().as_secs_f64());
     result
+}
+
+pub(crate) fn sequenced(time: Duration) {
+    histogram!(SEQUENCER_SECONDS).record(time);
 }
 
 pub(super) fn executed(transactions: usize, gas: u64, work: &WorkCounts) {

@@ -15,7 +15,6 @@ use warpline_trie::StateTrie;
 use super::{
     Chain, ChainOptions, ChainView, ImportError,
     fork::{Fork, UpstreamState},
-    logs::Logs,
     writer::Writer,
 };
 
@@ -299,7 +298,7 @@ impl Chain {
         let chain = stored_rules(&database)?;
         let engine = Engine::new(Ethereum::new(Arc::clone(chain.rules_at_genesis())), engine)?;
         let mut chain = Self::with_engine(database, chain, engine, options)?;
-        chain.replay_log().and_then(|()| chain.replay_choices()).map_err(Box::new)?;
+        chain.recover().map_err(Box::new)?;
         Ok(chain)
     }
 
@@ -346,7 +345,8 @@ impl Chain {
         writer.set_rules(0, config.clone());
         let mut chain = Self {
             view: writer.reader().view(),
-            logs: Logs::new(writer.reader()),
+            is_ahead: false,
+            log: None,
             writer,
             config,
             spare_memory: Default::default(),
@@ -360,7 +360,7 @@ impl Chain {
             events: None,
             captures: None,
             strategy: Strategy::Auto,
-            replays_log: false,
+            is_restoring: false,
         };
         chain.load_peg()?;
         Ok(chain)

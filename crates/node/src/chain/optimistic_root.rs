@@ -4,7 +4,7 @@
 //! A wrong list cannot change the root. After the execution, the trie gets each difference between
 //! the values that the list claims and the actual ones. Usually there is none.
 
-use std::{mem, panic::resume_unwind, thread};
+use std::mem;
 
 use alloy_eip7928::{AccountChanges, ITEM_COST, total_bal_items};
 use alloy_primitives::keccak256;
@@ -12,12 +12,12 @@ use warpline_primitives::{AccountDiff, RecoveredBlock, StateDiff, StateSource};
 use warpline_storage::StorageError;
 use warpline_trie::StateTrie;
 
-use super::read_pool::ReadPool;
+use super::{background, read_pool::ReadPool};
 
 /// Whether to compute the root on its own thread. The size limit of EIP-7928 also bounds the work
 /// for a wrong list.
 pub(super) fn is_worthwhile(block: &RecoveredBlock, list: &[AccountChanges]) -> bool {
-    super::background::is_worth_a_thread(block.transactions.len())
+    background::is_worth_a_thread(block.transactions.len())
         && total_bal_items(list) <= block.header.gas_limit / ITEM_COST as u64
         // The root's thread uses rayon, so a rayon worker that waits for it could deadlock.
         && rayon::current_thread_index().is_none()
@@ -37,12 +37,8 @@ pub(super) fn apply_during<T>(
         trie.root();
         Ok(claimed)
     };
-    thread::scope(|scope| {
-        match thread::Builder::new().name("root".into()).spawn_scoped(scope, apply) {
-            Ok(root) => (work(), root.join().unwrap_or_else(|panic| resume_unwind(panic))),
-            Err(_) => (work(), Ok(StateDiff::default())),
-        }
-    })
+    let (claimed, result) = background::beside("root", apply, work);
+    (result, claimed)
 }
 
 /// The changes that `list` claims. They remove no account, because no [`correction`] could restore its storage.

@@ -12,6 +12,9 @@ use warpline_trie::TrieUpdates;
 use super::{execute::Executed, layers::Layers, view::ChainView};
 use crate::event::EventBlock;
 
+/// A block, and its changes of the state.
+pub(crate) type BlockChanges<'b> = (&'b RecoveredBlock, &'b StateDiff);
+
 /// A valid block, with everything that the database stores of it.
 #[derive(Debug)]
 pub(super) struct RecentBlock {
@@ -86,6 +89,10 @@ impl RecentBlock {
     /// Whether the layers lead from the stored state of the ancestor with this number to the state after the block.
     pub(super) fn has_state_on(&self, stored: u64) -> bool {
         self.base.is_some_and(|base| base <= stored)
+    }
+
+    pub(super) fn changes(&self) -> BlockChanges<'_> {
+        (&self.contents.block, &self.state)
     }
 
     pub(super) const fn hash(&self) -> B256 {

@@ -20,7 +20,7 @@ use warpline_engine::{BuildEnd, Skipped};
 use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::StorageError;
 
-use super::{Chain, ChainView, branch::Branch, recent::RecentBlock, tries::WarmTrie};
+use super::{Adoption, Chain, ChainView, branch::Branch, recent::RecentBlock, tries::WarmTrie};
 
 /// A block that this node has built, without its changes of the state.
 #[derive(Debug)]
@@ -80,10 +80,20 @@ impl SealedBlock {
 impl Chain {
     /// Makes a sealed block the head.
     pub(crate) fn adopt(&mut self, sealed: SealedBlock) -> Result<NewBlock, StorageError> {
+        let (new, adoption) = self.begin_adopting(sealed)?;
+        self.end_adoption(&adoption, adoption.finish())?;
+        Ok(new)
+    }
+
+    /// Logs a sealed block. The chain can seal its child while another thread finishes the [`Adoption`].
+    pub(crate) fn begin_adopting(
+        &mut self,
+        sealed: SealedBlock,
+    ) -> Result<(NewBlock, Adoption), StorageError> {
         let SealedBlock { new, executed, trie, .. } = sealed;
         self.tries.get_mut().keep(executed.hash(), trie);
-        self.extend(&Branch { ancestor: executed.number() - 1, blocks: vec![executed] }, None)?;
-        Ok(new)
+        let branch = Branch { ancestor: executed.number() - 1, blocks: vec![executed] };
+        Ok((new, self.begin_adoption(branch, None)?))
     }
 
     /// Keeps a sealed block in place of the last proposal, until others have agreed on it.

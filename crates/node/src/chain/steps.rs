@@ -17,7 +17,7 @@ use warpline_trie::{StateTrie, TrieUpdates};
 use super::{
     Chain, ImportError, IncomingBlock,
     metrics::{Phase, timed},
-    optimistic_root,
+    optimistic_root, peg,
     read_pool::State,
 };
 use crate::rollup;
@@ -97,7 +97,7 @@ impl Steps for NodeSteps<'_> {
             error => ImportError::Failed(Box::new(error)),
         })?;
         output.access_list = output.access_list.or(list);
-        self.chain.apply_peg_changes(block, state, &mut output.state)?;
+        peg::add_changes(self.chain, block, state, &mut output.state)?;
         let roots = roots.as_ref().map(TransactionRoots::roots).transpose();
         let roots = roots.map_err(|error| StorageError::Trie(error.clone()))?.map(Vec::from);
         Ok(Execution { output, roots, claimed: claimed.transpose()? })

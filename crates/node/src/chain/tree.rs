@@ -47,6 +47,8 @@ pub(super) struct BlockTree {
     /// The last inserted block. Its branch is evicted last.
     newest: B256,
     pub(super) orphans: Orphans,
+    /// The valid side blocks of an earlier run. Only the log has them, until a request names one.
+    pub(super) dormant: B256Set,
 }
 
 /// The approximate size of blocks in memory.
@@ -90,6 +92,7 @@ impl BlockTree {
         self.newest = block.hash();
         self.accept(block.parent());
         self.orphans.remove(block.hash());
+        self.dormant.remove(&block.hash());
         self.side.insert(block.hash(), block);
         self.evict(0);
         true

@@ -27,11 +27,11 @@ use warpline_trie::StateTrie;
 
 use super::{
     ExpectedReads,
-    certified::Certified,
     finality::Finality,
     fork::{Fork, ForkError, PrefetchHint, UpstreamState},
     layers::Layers,
     parts::BlockParts,
+    peg::certified::Certified,
     recent::RecentBlock,
     tree::Blocks,
 };

@@ -15,10 +15,10 @@ use warpline_chain::{ChainConfig, EthereumHardforks as _};
 use warpline_engine::{Engine, EngineConfig, Ethereum, ExecuteOptions, ExecutionError, Strategy};
 use warpline_primitives::{Account, CommitObserver, RecoveredBlock, StateDiff, StateSource};
 use warpline_replay::{Capture, CapturedState, TransactionRoots};
-use warpline_storage::{StorageError, StoredHeader};
+use warpline_storage::{StorageError, StoredHeader, encode_block};
 use warpline_trie::{Recorder, StateTrie};
 
-use super::{BlockOnParent, ChainView, encode_block};
+use super::{BlockOnParent, ChainView};
 
 /// Why a block has no witness.
 #[derive(Debug, thiserror::Error)]

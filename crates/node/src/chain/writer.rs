@@ -27,13 +27,12 @@ use std::{
 
 use parking_lot::RwLock;
 use warpline_chain::ChainConfig;
-use warpline_storage::{Database, Durability, LogRecord, StorageError};
+use warpline_storage::{Database, Durability, StorageError};
 
 use self::batch::Shared;
-pub(super) use self::batch::{Logging, MAX_LOG_TIME};
 pub use self::reader::ChainReader;
 use super::{
-    fork::Fork, history::Expiry, layers::Layers, recent::RecentBlock, tree::BlockTree,
+    Decider, fork::Fork, history::Expiry, layers::Layers, recent::RecentBlock, tree::BlockTree,
     view::ChainView,
 };
 use crate::health::Concern;
@@ -47,6 +46,20 @@ pub(super) struct Writer {
     reader: ChainReader,
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// Lets any thread show new blocks to readers.
+#[derive(Debug)]
+pub(super) struct Publisher(Arc<Shared>);
+
+impl Publisher {
+    /// Appends `blocks` to block `head`, which is the head.
+    pub(super) fn publish(&self, head: u64, blocks: &[Arc<RecentBlock>]) {
+        // Any new block clears the health alert about failed block production. Otherwise a former Raft leader, which
+        // builds no more blocks, would keep that alert for ever.
+        self.0.health.clear(Concern::Mining);
+        self.0.choose(&mut self.0.state.lock(), head, blocks);
+    }
 }
 
 impl Writer {
@@ -77,10 +90,11 @@ impl Writer {
         self.shared.rules.set(first, rules);
     }
 
-    /// The database must be flushed.
-    pub(super) fn set_logging(&self, logging: Logging) {
+    /// Says that a log has each later block. The database must be flushed.
+    pub(super) fn set_decider(&self, decider: Decider) {
         let state = &mut *self.shared.state.lock();
-        (state.logging, state.last_flushed) = (logging, state.view.stored_number());
+        state.decider = Some(decider);
+        state.last_flushed = state.view.stored_number();
     }
 
     /// A block up to which the database's files have the chain.
@@ -98,21 +112,19 @@ impl Writer {
     }
 
     /// Starts a group commit: readers see the next blocks before their fsync, until
-    /// [`sync`](Self::sync).
+    /// [`end_deferred_sync`](Self::end_deferred_sync).
     pub(super) fn defer_sync(&self) {
         let view = &mut self.shared.state.lock().view;
         *view = Arc::new(view.with_synced(view.synced().or(Some(view.head().header.number))));
     }
 
-    /// Ends a group commit with an fsync of the log.
-    pub(super) fn sync(&self) -> Result<(), StorageError> {
-        self.shared.sync_log()?;
+    /// Ends a group commit, after the fsync of the log.
+    pub(super) fn end_deferred_sync(&self) {
         let view = &mut self.shared.state.lock().view;
         *view = Arc::new(view.with_synced(None));
-        Ok(())
     }
 
-    /// Waits while too many blocks are unwritten.
+    /// Waits while too many blocks are unwritten. Fails with [`StorageError::Unwritten`] if they cannot be written.
     pub(super) fn wait_for_room(&self) -> Result<(), StorageError> {
         let mut state = self.shared.state.lock();
         while state.has_batches(MAX_BATCHES) {
@@ -121,34 +133,8 @@ impl Writer {
         state.check()
     }
 
-    /// Makes `block`, a child of the head, the new head. Waits if too many blocks are unwritten.
-    ///
-    /// # Errors
-    /// [`StorageError::Unwritten`] if an earlier block cannot be written. This block is then not
-    /// part of the chain.
-    pub(super) fn publish(
-        &self,
-        block: &Arc<RecentBlock>,
-        is_logged: bool,
-    ) -> Result<(), StorageError> {
-        self.wait_for_room()?;
-        let (shared, state) = (&self.shared, self.shared.state.lock());
-        let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
-        drop(state);
-        // The log comes before the view. Otherwise a crash could lose a block whose receipts
-        // clients have seen (`docs/design/storage.md#writing-in-batches`).
-        if is_logged && logging.is_in_database() {
-            let append = || shared.database.log_record(&LogRecord::of(&block.stored())?);
-            shared.health.watch_write(Concern::BlockLog, MAX_LOG_TIME, append)?;
-            if logging == Logging::Synced && !is_deferred {
-                shared.sync_log()?;
-            }
-        }
-        // Any new block clears the health alert about failed block production. Otherwise a former Raft leader, which
-        // builds no more blocks, would keep that alert for ever.
-        shared.health.clear(Concern::Mining);
-        shared.choose(&mut shared.state.lock(), block.number() - 1, std::slice::from_ref(block));
-        Ok(())
+    pub(super) fn publisher(&self) -> Publisher {
+        Publisher(Arc::clone(&self.shared))
     }
 
     /// Replaces the blocks after block `ancestor`, which are `removed`, by `added`. A crash leaves one of the two branches.
@@ -160,9 +146,7 @@ impl Writer {
     ) -> Result<Arc<ChainView>, StorageError> {
         let mut state = self.shared.state.lock();
         state.check()?;
-        if !state.logging.is_in_database()
-            && ancestor >= state.writes_until.unwrap_or(state.view.stored_number())
-        {
+        if ancestor >= state.writes_until.unwrap_or(state.view.stored_number()) {
             return Ok(self.shared.choose(&mut state, ancestor, added));
         }
         drop(state);
@@ -200,11 +184,6 @@ impl Writer {
         let mut state = self.shared.state.lock();
         state.view = Arc::new(state.view.with_edits(edits));
         Arc::clone(&state.view)
-    }
-
-    /// Whether new blocks are logged.
-    pub(super) fn has_log(&self) -> bool {
-        self.shared.state.lock().logging != Logging::Off
     }
 
     /// Replaces the chain by that in the database. There must be no unwritten blocks.

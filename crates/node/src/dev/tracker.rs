@@ -67,7 +67,7 @@ impl Observer for Tracker {
             recording.fail(chain.head().header.number, error.into());
         }
         self.snapshots.keep_edits(before);
-        if let (Some(touched), Some(changes)) = (&mut self.touched, chain.head_changes()) {
+        if let (Some(touched), Some((_, changes))) = (&mut self.touched, chain.head_changes()) {
             touched.add(chain.head().header.number, changes);
         }
     }

@@ -19,7 +19,7 @@ use super::{
     range::{self, BlockNumberJson, BlockRange},
     rules::RuleCheck,
 };
-use crate::{Arrival, ChainView, ImportError, chain::metrics, peg::Refusal};
+use crate::{Arrival, ChainView, ImportError, chain::peg::metrics, peg::Refusal};
 
 /// The time until `eth_getRawBlockRange` is tried again on a node that lacks it. The node may have
 /// been upgraded.

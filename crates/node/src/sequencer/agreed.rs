@@ -6,6 +6,7 @@
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
+use alloy_primitives::Bytes;
 use tokio::sync::oneshot;
 use warpline_engine::Strategy;
 use warpline_primitives::RecoveredBlock;
@@ -18,6 +19,15 @@ use crate::{
     import::hashed_header,
     peg::Refusal,
 };
+
+/// A sealed block on which a cluster must agree.
+#[derive(Debug)]
+pub struct Proposal {
+    /// The block.
+    pub block: Arc<RecoveredBlock>,
+    /// The RLP of its access list (EIP-7928), if it has one.
+    pub access_list: Option<Bytes>,
+}
 
 /// The result of applying a block that the cluster has committed.
 #[derive(Debug)]
@@ -39,7 +49,7 @@ impl Sequencer {
     ///
     /// # Errors
     /// [`Stopped`] if the node stops.
-    pub async fn next_block(&self) -> Result<Arc<RecoveredBlock>, Stopped> {
+    pub async fn next_block(&self) -> Result<Proposal, Stopped> {
         let (sender, receiver) = oneshot::channel();
         self.run(|builder| builder.proposal = Some(sender)).await?;
         receiver.await.map_err(|_| Stopped)
@@ -59,35 +69,28 @@ impl Builder {
     }
 
     /// Builds the next block, and sends it to the caller that waits for it.
-    pub(super) fn propose_or_report(&mut self) {
+    pub(super) fn offer_proposal(&mut self) -> Result<(), BuildError> {
         self.last_attempt = Instant::now();
-        match self.build_proposal() {
-            Ok(true) => {}
-            // The mempool would offer the same transactions again at once.
-            Ok(false) => thread::sleep(RETRY_BACKOFF),
-            Err(error) => self.report_and_back_off(&error),
-        }
-    }
-
-    /// Returns false if there is no reason for a block.
-    fn build_proposal(&mut self) -> Result<bool, BuildError> {
         let candidates = self.candidates();
         let sealed = self.seal_next(&candidates, Destiny::Proposal)?;
         self.drop_invalid(&sealed.new, &candidates);
         let is_wanted = self.mining != Mining::Automatic || self.peg_needs_block();
         if sealed.new.block.transactions.is_empty() && !is_wanted {
-            return Ok(false);
+            // The mempool would offer the same transactions again at once.
+            thread::sleep(RETRY_BACKOFF);
+            return Ok(());
         }
-        let new = self.chain.propose(sealed)?;
+        let access_list = sealed.access_list();
+        let block = self.chain.propose(sealed)?.block;
         if let Some(proposal) = self.proposal.take() {
             // This fails only if the caller no longer waits.
-            let _ = proposal.send(new.block);
+            let _ = proposal.send(Proposal { block, access_list });
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Adds the block with this RLP, on which the cluster members have agreed, if it is a valid child of the head. The
-    /// node's own proposal needs no execution.
+    /// node's own proposal needs no execution. The block's `access_list` speeds up that of another one.
     ///
     /// If the block seems invalid, the node executes it again without parallelism, and that result counts.
     /// If the two results differ, the parallel execution was wrong. The node then writes a capture of the
@@ -96,7 +99,11 @@ impl Builder {
     /// # Errors
     /// If the database or the engine fails. The block may be valid, so the node must not continue.
     /// After a [refusal of the peg](ImportError::peg_refusal), apply the same block again later.
-    pub fn apply(&mut self, rlp: &[u8]) -> Result<Verdict, ImportError> {
+    pub fn apply(
+        &mut self,
+        rlp: &[u8],
+        access_list: Option<&Bytes>,
+    ) -> Result<Verdict, ImportError> {
         let (header, hash) = match hashed_header(rlp) {
             Ok(hashed) => hashed,
             Err(error) => return Ok(Verdict::Void(BlockDecodeError::from(error).into())),
@@ -111,7 +118,8 @@ impl Builder {
         let decode = || Arrival::decode(rlp).map_err(Rejection::from);
         let imported = self.chain.adopt_proposal(hash).and_then(|is_own| {
             if !is_own {
-                self.chain.import_arrival(self.shared.with_pooled_senders(decode()?))?;
+                let arrival = decode()?.with_access_list(access_list);
+                self.chain.import_arrival(self.shared.with_pooled_senders(arrival))?;
             }
             Ok(())
         });
@@ -141,8 +149,7 @@ impl Builder {
             }
             Err(error) => return Err(error),
         }
-        let new = self.chain.head_block();
-        self.update_pool(new.as_deref(), Vec::new())?;
+        self.update_pool(self.chain.head_changes(), Vec::new())?;
         Ok(Verdict::Applied)
     }
 

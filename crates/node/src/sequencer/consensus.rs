@@ -177,8 +177,8 @@ impl Builder {
     fn update_pool_since(&self, number: u64) -> Result<(), StorageError> {
         let view = self.chain.reader().view();
         let head = view.head().header.number;
-        if head == number + 1 {
-            return self.update_pool(view.block(head)?.as_deref(), Vec::new());
+        if let Some(new) = self.chain.head_changes().filter(|_| head == number + 1) {
+            return self.update_pool(Some(new), Vec::new());
         }
         for number in number + 1..=head {
             let block = view.block(number)?;

@@ -11,8 +11,6 @@ const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CREDIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A sequencer is not ready if its clock is further behind the head, in seconds.
 const MAX_CLOCK_LAG_S: u64 = 10;
-/// The clock counts as wrong if the newest bitcoin block and the head both seem older than this.
-const MAX_BITCOIN_AGE_S: u64 = 24 * 3600;
 /// A node stays ready if its clock jumps back within this time.
 const JUMP_GRACE: Duration = Duration::from_secs(60);
 
@@ -23,21 +21,13 @@ impl Builder {
         self.awaits_peers
             || self.chain.reader().health().is_in_quarantine()
             || self.chain.check_can_build().is_err()
-            || self.hours_ahead_of_bitcoin().is_some()
+            || self.chain.hours_ahead_of_bitcoin(self.clock.now()).is_some()
     }
 
     /// Keeps the node from making blocks until it has those of its peers, or lets it go on.
     pub(crate) fn set_awaits_peers(&mut self, awaits_peers: bool) {
         self.awaits_peers = awaits_peers;
         self.change_chain(|chain| chain.set_awaits_peers(awaits_peers));
-    }
-
-    /// The hours by which the clock is ahead of both Bitcoin and the head, if that exceeds
-    /// [`MAX_BITCOIN_AGE_S`].
-    fn hours_ahead_of_bitcoin(&self) -> Option<u64> {
-        let bitcoin = self.chain.peg()?.source().ok()?.peg_rules().bitcoin_time()?;
-        let ahead = self.clock.now().saturating_sub(bitcoin.max(self.head().header.timestamp));
-        (ahead > MAX_BITCOIN_AGE_S).then_some(ahead / 3600)
     }
 
     /// Tells the node's health about a wrong clock.
@@ -52,7 +42,7 @@ impl Builder {
                 Concern::Clock,
                 format_args!("the clock is {lag} s behind the head: {advice}"),
             );
-        } else if let Some(hours) = self.hours_ahead_of_bitcoin() {
+        } else if let Some(hours) = self.chain.hours_ahead_of_bitcoin(self.clock.now()) {
             let reason = format!(
                 "cannot make blocks: the clock is {hours} h ahead of the newest bitcoin block"
             );

@@ -17,7 +17,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
-    chain::metrics,
     follow::{
         Connection,
         certificates::{gossip, until_countersigned},
@@ -135,7 +134,7 @@ fn check_anchored_branch(chain: &mut Chain) -> Result<(), Refusal> {
 /// records the metrics.
 fn check_liveness(chain: &Chain, mines: bool) -> Result<(), Refusal> {
     let (Some(guard), head) = (chain.peg(), chain.head()) else { return Ok(()) };
-    metrics::peg(guard, guard.check_chain(chain).is_ok());
+    chain.record_peg_metrics();
     if chain.has_outdated_config() {
         return Err(Refusal::OlderRules);
     }

@@ -189,11 +189,13 @@ fn the_upgrade_also_applies_on_side_branches_and_in_recovery() {
     let [folder, crashed] = [(); 2].map(|()| tempdir().unwrap());
     drop(bound(Some(crashed.path()), &bitcoin));
     let mut sequencer = bound(Some(folder.path()), &bitcoin);
-    sequencer.log_blocks().unwrap();
+    sequencer.log_blocks(warpline_node::Decider::Node).unwrap();
     let block = try_make(&mut sequencer, credits(0, 1), acceptance()).unwrap();
     // The other database gets only the log.
-    let log = "warpline.db/blocks/0000000000000000.seg";
-    fs::copy(folder.path().join(log), crashed.path().join(log)).unwrap();
+    fs::create_dir(crashed.path().join("consensus")).unwrap();
+    for log in fs::read_dir(folder.path().join("consensus")).unwrap().map(Result::unwrap) {
+        fs::copy(log.path(), crashed.path().join("consensus").join(log.file_name())).unwrap();
+    }
     refused(bound(None, &Bitcoin::at(2)).import(block.clone()), "state root");
     let mut follower = bound(None, &bitcoin);
     make(&mut follower, credits(0, 2));
@@ -215,7 +217,7 @@ async fn an_agreed_block_is_void_only_if_its_credits_are_wrong() {
     let apply = async |credits| {
         let block = make(&mut open(None, false), credits);
         let rlp = warpline_node::encode_block(&block.block);
-        sequencer.run(move |builder| builder.apply(&rlp)).await.unwrap()
+        sequencer.run(move |builder| builder.apply(&rlp, None)).await.unwrap()
     };
     assert!(matches!(apply(credits(1, 1)).await, Ok(Verdict::Void(_))));
     refused(apply(credits(0, 2)).await, "too new");

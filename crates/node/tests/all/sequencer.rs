@@ -199,6 +199,43 @@ fn a_transaction_behind_one_without_room_stays_in_the_pool() {
     assert_eq!(mine(&sequencer, 2).block.transactions.len(), 2);
 }
 
+/// A block has room for two payments, so each one starts while the mempool still has those of its parent.
+#[test]
+fn blocks_that_overlap_take_each_transaction_once_and_drop_none() {
+    let sequencer = start(45_000, SequencerConfig::default());
+    let payment = |sender, nonce| {
+        signed(sender, nonce, |transaction| {
+            (transaction.gas_limit, transaction.max_priority_fee_per_gas) = (21_000, 2);
+        })
+    };
+    let payments =
+        Vec::from_iter((0..4).flat_map(|nonce| (1..=5).map(move |it| payment(it, nonce))));
+    let base_fee = sequencer.with_pool(|pool| pool.head_fees().base_fee);
+    // Full blocks raise the base fee above this offer, before its turn comes.
+    let cheap = signed(6, 0, |transaction| {
+        (transaction.gas_limit, transaction.max_fee_per_gas) = (21_000, u128::from(base_fee) + 1);
+    });
+    let accepted = sequencer.add_encoded(&[payments, vec![cheap]].concat(), true);
+    let mut outcomes = Vec::from_iter(accepted.into_iter().map(|it| it.unwrap().outcome.unwrap()));
+    let mut cheap = outcomes.pop().unwrap();
+    run(&sequencer, |builder| builder.set_mining(Mining::Automatic));
+    let pending = sequencer.pending(Instant::now() + Duration::from_secs(600));
+    assert!(pending.is_some(), "a task runs between two blocks");
+    for outcome in outcomes {
+        assert_eq!(outcome.blocking_recv().unwrap(), Outcome::Included);
+    }
+    let view = run(&sequencer, |builder| builder.change_chain(|chain| chain.reader().view()));
+    assert_eq!(view.head().header.number, 10);
+    assert!(cheap.try_recv().is_err(), "it waits for a lower base fee");
+    assert_eq!(sequencer.with_pool(|pool| pool.transactions().len()), 1);
+    let mut other = chain(45_000, 1);
+    for number in 1..=10 {
+        let block = RecoveredBlock::clone(&view.block(number).unwrap().unwrap());
+        let imported = other.import(IncomingBlock { block, encoded_len: None });
+        assert_eq!(imported.unwrap(), Imported::Extended);
+    }
+}
+
 /// If it were a candidate, automatic mining would try it again and again.
 #[test]
 fn a_transaction_above_the_next_gas_limit_waits() {
@@ -262,10 +299,10 @@ fn blocks_wait_until_the_machines_agree() {
     let (leader, follower) =
         (start(30_000_000, config.clone()), Sequencer::start(stored, config).unwrap().0);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let next = || Arc::unwrap_or_clone(runtime.block_on(leader.next_block()).unwrap());
+    let next = || Arc::unwrap_or_clone(runtime.block_on(leader.next_block()).unwrap().block);
     let apply = |sequencer: &Sequencer, block: &RecoveredBlock| {
         let rlp = encode_block(block);
-        run(sequencer, move |builder| builder.apply(&rlp)).unwrap()
+        run(sequencer, move |builder| builder.apply(&rlp, None)).unwrap()
     };
     let head = |sequencer: &Sequencer| run(sequencer, |builder| builder.head().header.number);
 
@@ -311,10 +348,10 @@ fn the_execution_recovers_the_senders_that_the_pool_lacks() {
     add(&leader, &sent);
     add(&follower, &sent[..21]);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let block = runtime.block_on(leader.next_block()).unwrap();
+    let block = runtime.block_on(leader.next_block()).unwrap().block;
     let apply = |block: &RecoveredBlock| {
         let rlp = encode_block(block);
-        run(&follower, move |builder| builder.apply(&rlp)).unwrap()
+        run(&follower, move |builder| builder.apply(&rlp, None)).unwrap()
     };
     let mut forged = RecoveredBlock::clone(&block);
     let last = forged.transactions[79].inner_mut();

@@ -1,7 +1,7 @@
 //! The records of the file `mempool`.
 //!
 //! ```text
-//! record   a checksummed frame with: RLP of the content ++ RLP of the version (absent: 1)
+//! record   see `warpline_storage::versioned`. Its content depends on its version:
 //! 2        [0, arrival in Unix microseconds, sender, transaction without blobs]   has entered the pool
 //!          [1, hashes]                                                            have left it
 //!          [2, hashes]                                                            have expired
@@ -21,10 +21,9 @@ use alloy_consensus::transaction::Recovered;
 use alloy_eips::{Decodable2718 as _, Encodable2718 as _};
 use alloy_primitives::{Address, B256, Bytes, map::B256Map};
 use alloy_rlp::{Decodable as _, Encodable, Header};
-use warpline_format::{Newer, frame};
 use warpline_primitives::Transaction;
 use warpline_replay::{SignatureRange, senders_of};
-use warpline_storage::StorageError;
+use warpline_storage::{StorageError, versioned};
 
 use super::{BlobFiles, Saved, io_error};
 use crate::{Decoder, PooledTransaction, Rules, pool::Exit};
@@ -50,8 +49,7 @@ enum Record {
 fn append(out: &mut Vec<u8>, fields: &[&dyn Encodable]) {
     let mut payload = Vec::new();
     alloy_rlp::encode_list::<_, dyn Encodable>(fields, &mut payload);
-    VERSION.encode(&mut payload);
-    frame::append(out, frame::PLAIN, &payload);
+    versioned::append(out, payload, VERSION);
 }
 
 /// Appends the record of a transaction that has entered the pool.
@@ -76,11 +74,9 @@ impl Record {
         path: &Path,
         mut payload: &[u8],
     ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
+        let version = versioned::version(path, payload, VERSION)?;
         let header = Header::decode(&mut payload)?;
-        let (mut content, mut trailer) = payload.split_at(header.payload_length);
-        let version = if trailer.is_empty() { 1 } else { u32::decode(&mut trailer)? };
-        Newer::check(path, version, VERSION)?;
-        let fields = &mut content;
+        let fields = &mut &payload[..header.payload_length];
         if version == 1 && !header.list {
             return Ok(Self::Left { hashes: Bytes::copy_from_slice(fields), have_expired: false });
         }
@@ -155,8 +151,7 @@ pub(super) fn replay(
     let mut expired = Vec::new();
     let mut damaged_bytes = 0;
     while !bytes.is_empty() {
-        let framed = frame::split_plain(bytes).or_else(|| frame::legacy::split_record(bytes));
-        let Some((payload, rest)) = framed else {
+        let Some((payload, rest)) = versioned::split(bytes) else {
             bytes = &bytes[1..];
             damaged_bytes += 1;
             continue;

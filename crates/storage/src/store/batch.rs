@@ -8,9 +8,8 @@ use std::{iter, mem, sync::Arc};
 use lsm_tree::Slice;
 
 use super::{
-    Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record,
+    Backend, Entry, Record, Snapshot, Store, Tables, Value, record,
     rows::TableRows,
-    segments::RecordLocation,
     spill::{self, Spill},
     tree::Row,
 };
@@ -32,11 +31,6 @@ pub(super) struct Changes {
     pub(super) rows: Rows,
     /// Earlier rows that were spilled to disk.
     pub(super) spill: Option<Spill>,
-    /// The last block of this commit that is in the write-ahead log already.
-    pub(super) logged: Option<BlockId>,
-    /// Whether the chain has diverged from the write-ahead log, whose uncommitted blocks are then
-    /// discarded.
-    pub(super) ends_log: bool,
     /// The oldest block to keep in the segment files of blocks, and in those of the history. 0
     /// keeps all.
     pub(super) first_retained_block: [u64; 2],
@@ -166,33 +160,7 @@ impl Batch {
         has_transactions: bool,
     ) {
         debug_assert!(table.has_records(), "readers of other tables expect no flag byte");
-        self.changes.ends_log |= table == Table::Blocks;
         self.add(table, key, &record::inline(data, has_transactions));
-    }
-
-    /// The location of a block's record in the write-ahead log.
-    pub(crate) fn logged(&self, block: BlockId) -> Option<RecordLocation> {
-        self.store.disk()?.logged(block)
-    }
-
-    /// Adds the record of a block from the log.
-    pub(crate) fn add_logged(
-        &mut self,
-        block: BlockId,
-        location: RecordLocation,
-        has_transactions: bool,
-    ) {
-        self.changes.logged = Some(block);
-        self.add(
-            Table::Blocks,
-            &block.number.to_be_bytes(),
-            &record::pointer(location, has_transactions),
-        );
-    }
-
-    /// Discards the uncommitted blocks in the write-ahead log.
-    pub(crate) const fn end_log(&mut self) {
-        self.changes.ends_log = true;
     }
 
     /// Allows the deletion of the segment files of `table` before block `number`. The caller must
@@ -314,12 +282,7 @@ impl Tables for Batch {
     }
 
     fn open(&self, table: Table, value: Value) -> Result<Record, StorageError> {
-        match self.store.disk() {
-            // A block from the write-ahead log can be in a segment file that is newer than the base
-            // snapshot.
-            Some(disk) if table == Table::Blocks => Record::new(table, value, &disk.block_files()),
-            _ => self.base.open(table, value),
-        }
+        self.base.open(table, value)
     }
 }
 

@@ -21,15 +21,15 @@ use parking_lot::Mutex;
 use warpline_format::{disk::sync_folder, resources};
 
 use super::{
-    BlockId, Record,
     batch::{Changes, Rows},
     compaction::MAX_MERGE_BYTES,
     compactor::Compactor,
-    log::{Log, ParseBlock},
+    faults::Faults,
     migrate, record,
     runs::{Layout, Runs},
     segments::{Extent, RecordLocation, Segment, Stream},
     spill::{self, Spill},
+    tail::{ParseBlock, Tail},
     tree::{self, Commit, Tree, TreeOptions},
 };
 use crate::{
@@ -74,14 +74,13 @@ pub(crate) struct Disk {
     folder: PathBuf,
     tree: Arc<Tree>,
     memtable_bytes: u64,
-    /// Locked before `log`.
     write_state: Mutex<WriteState>,
-    log: Mutex<Log>,
     current: Mutex<Arc<Snapshot>>,
 }
 
 struct WriteState {
-    history: Stream,
+    /// In the order of [`STREAMS`].
+    streams: [Stream; 2],
     /// Starts with the first flush, so that reading changes no file.
     compactor: Option<Compactor>,
     /// Expired files to which the flushed tree still points. The next flush releases them.
@@ -95,8 +94,9 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    fn new(tree: tree::Snapshot, log: &Log, history: &Stream) -> Arc<Self> {
-        Arc::new(Self { tree, segments: [&log.stream, history].map(|it| Arc::clone(&it.segments)) })
+    fn new(tree: tree::Snapshot, streams: &[Stream; 2]) -> Arc<Self> {
+        let segments = streams.each_ref().map(|stream| Arc::clone(&stream.segments));
+        Arc::new(Self { tree, segments })
     }
 
     pub(super) fn segments(&self, table: Table) -> &[Arc<Segment>] {
@@ -125,22 +125,18 @@ pub struct CheckpointFile {
 
 impl Disk {
     /// Creates empty tables in a new folder.
-    pub(crate) fn create(
-        folder: &Path,
-        memory_budget_bytes: usize,
-        parse: ParseBlock,
-    ) -> Result<Self, StorageError> {
+    pub(crate) fn create(folder: &Path, memory_budget_bytes: usize) -> Result<Self, StorageError> {
         Tree::create(&folder.join(TREE), Layout::Pages)?;
-        Self::open(folder, memory_budget_bytes, false, parse)
+        let disk = Self::open(folder, memory_budget_bytes, false)?;
+        disk.trim().map(|()| disk)
     }
 
     /// Opens the tables. The memory budget is that of the whole node. `check_integrity` verifies
-    /// all files.
+    /// all files. The caller must [`trim`](Self::trim) them before it adds a block.
     pub(crate) fn open(
         folder: &Path,
         memory_budget_bytes: usize,
         check_integrity: bool,
-        parse: ParseBlock,
     ) -> Result<Self, StorageError> {
         let options = TreeOptions {
             cache_bytes: memory_budget_bytes / CACHE_DIVISOR,
@@ -158,21 +154,35 @@ impl Disk {
             let extents = extents.unwrap_or_default();
             Stream::open(folder.join(name), &extents, check_integrity, Arc::clone(&faults))
         });
-        let (history, log) = (history?, Log::recover(folder, blocks?, parse)?);
-        history.trim()?;
-        log.stream.trim()?;
-        sync_folder(folder).map_err(StorageError::io(folder))?;
+        let streams = [blocks?, history?];
+        streams[HISTORY_STREAM].trim()?;
         let memtable_bytes =
             (memory_budget_bytes / MEMTABLE_DIVISOR).clamp(MIN_MEMTABLE_BYTES, MAX_MEMTABLE_BYTES);
         Ok(Self {
             folder: folder.to_owned(),
             tree,
             memtable_bytes: memtable_bytes as u64,
-            current: Snapshot::new(snapshot, &log, &history).into(),
-            write_state: WriteState { history, compactor: None, expired: vec![], is_flushed: true }
+            current: Snapshot::new(snapshot, &streams).into(),
+            write_state: WriteState { streams, compactor: None, expired: vec![], is_flushed: true }
                 .into(),
-            log: log.into(),
         })
+    }
+
+    /// The blocks that an older release has logged in its segment files.
+    pub(crate) fn tail(&self, parse: ParseBlock) -> Result<Tail, StorageError> {
+        let extents = self.write_state.lock().streams[BLOCK_STREAM].extents.clone();
+        let files = self.folder.join(STREAMS[BLOCK_STREAM]);
+        Tail::read(&self.folder, Stream::open(files, &extents, false, Arc::default())?, parse)
+    }
+
+    /// Removes the blocks that a crash has left after the last flush.
+    pub(crate) fn trim(&self) -> Result<(), StorageError> {
+        self.write_state.lock().streams[BLOCK_STREAM].trim()?;
+        sync_folder(&self.folder).map_err(StorageError::io(&self.folder))
+    }
+
+    pub(crate) fn faults(&self) -> Arc<Faults> {
+        Arc::clone(&self.tree.faults)
     }
 
     pub(crate) fn space(&self) -> Option<Space> {
@@ -198,39 +208,15 @@ impl Disk {
         snapshot.tree.bytes() + lengths.sum::<u64>()
     }
 
-    /// Appends the record of a block that a later commit adds to the tables.
-    pub(crate) fn log(&self, block: BlockId, record: &[u8]) -> Result<(), StorageError> {
-        self.check()?;
-        self.log.lock().append(block, record)
-    }
-
-    pub(crate) fn sync_log(&self) -> Result<(), StorageError> {
-        self.log.lock().sync()
-    }
-
-    /// The uncommitted blocks in the write-ahead log.
-    pub(crate) fn log_records(&self) -> Vec<Record> {
-        self.log.lock().records()
-    }
-
-    /// The last block that was fsynced to the write-ahead log before a crash.
-    pub(crate) fn last_synced_block(&self) -> Option<u64> {
-        self.log.lock().last_synced_block
-    }
-
-    pub(super) fn logged(&self, block: BlockId) -> Option<RecordLocation> {
-        self.log.lock().location_of(block)
-    }
-
-    pub(super) fn block_files(&self) -> Arc<Vec<Arc<Segment>>> {
-        Arc::clone(&self.log.lock().stream.segments)
-    }
-
     /// Moves rows of a large uncommitted batch to a temporary tree. Their records go to the segment files at once, and
     /// remain as garbage if the batch is never committed.
     pub(super) fn spill(&self, changes: &mut Changes) -> Result<(), StorageError> {
         self.check()?;
-        store_records(Table::NodeHistory, &mut changes.rows, &mut self.write_state.lock().history)?;
+        store_records(
+            Table::NodeHistory,
+            &mut changes.rows,
+            &mut self.write_state.lock().streams[HISTORY_STREAM],
+        )?;
         let spill = changes.spill.take().map_or_else(|| Spill::create(&self.folder), Ok)?;
         changes.spill.insert(spill).take(&mut changes.rows)
     }
@@ -245,7 +231,7 @@ impl Disk {
         }
         let write_state = &mut *self.write_state.lock();
         self.check()?;
-        let Changes { mut rows, spill, logged, ends_log, first_retained_block } = changes;
+        let Changes { mut rows, spill, first_retained_block } = changes;
         assert!(
             spill.is_none() || spill::TABLES.iter().all(|table| rows[*table as usize].is_empty()),
             "a commit spills all rows of a table, or none"
@@ -254,20 +240,14 @@ impl Disk {
         // This reads pages. It comes before the first write, so that the caller can repeat a commit after such a failure.
         let folded = self.snapshot().tree.fold(&mut rows)?;
         let fail = |error| self.record_failure(error);
-        for table in [Table::Changes, Table::NodeHistory] {
-            store_records(table, &mut rows, &mut write_state.history).map_err(fail)?;
+        for table in [Table::Changes, Table::NodeHistory, Table::Blocks] {
+            let stream = &mut write_state.streams[stream_of(table)];
+            store_records(table, &mut rows, stream).map_err(fail)?;
         }
-        let end = write_state.history.newest().end();
-        write_state
-            .expired
-            .extend(write_state.history.take_before(first_retained_block[HISTORY_STREAM], end));
-        let mut log = self.log.lock();
-        store_records(Table::Blocks, &mut rows, &mut log.stream).map_err(fail)?;
-        log.commit(logged, ends_log);
-        let end = log.committed().last().map_or(0, Extent::end);
-        write_state.expired.extend(log.stream.take_before(first_retained_block[BLOCK_STREAM], end));
-        drop(log);
-        write_state.is_flushed &= !ends_log && spill.is_none() && !has_rows;
+        for (stream, first) in write_state.streams.iter_mut().zip(first_retained_block) {
+            write_state.expired.extend(stream.take_before(first, stream.newest().end()));
+        }
+        write_state.is_flushed &= spill.is_none() && !has_rows;
         let commit = Commit { rows, folded };
         if is_durable
             || spill.is_some()
@@ -284,7 +264,7 @@ impl Disk {
     /// Makes the last commit visible to new readers.
     fn publish(&self, write_state: &WriteState) {
         let tree = self.tree.snapshot();
-        let new = Snapshot::new(tree, &self.log.lock(), &write_state.history);
+        let new = Snapshot::new(tree, &write_state.streams);
         // Dropping the old snapshot can delete files, for which no reader should wait.
         let _old = mem::replace(&mut *self.current.lock(), new);
     }
@@ -309,16 +289,15 @@ impl Disk {
         spill: Option<&Spill>,
     ) -> Result<(), StorageError> {
         if !write_state.is_flushed {
-            // Never flush after a failed flush. Its rows are lost, and a second flush would still
-            // remove their blocks from the write-ahead log.
+            // Never flush after a failed flush. Its rows are lost, and a second flush would let the node
+            // prune their blocks from its log.
             self.check()?;
             let fail = |error| self.record_failure(error);
             // Fsync the segment files first. Otherwise, a power failure could leave a tree that
             // points to missing records.
-            write_state.history.sync().map_err(fail)?;
-            self.log.lock().stream.sync().map_err(fail)?;
-            for (name, extents) in STREAMS.into_iter().zip(self.extents(write_state)) {
-                let extents = alloy_rlp::encode(extents).into();
+            for (name, stream) in STREAMS.into_iter().zip(&mut write_state.streams) {
+                stream.sync().map_err(fail)?;
+                let extents = alloy_rlp::encode(&stream.extents).into();
                 commit.rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
             let streamed =
@@ -330,13 +309,7 @@ impl Disk {
             write_state.expired.drain(..).for_each(|segment| segment.expire());
             self.start_compactor(write_state)?.apply_backpressure();
         }
-        self.log.lock().flushed();
         Ok(())
-    }
-
-    /// The committed byte ranges of the segment files of each stream.
-    fn extents(&self, write_state: &WriteState) -> [Vec<Extent>; 2] {
-        [self.log.lock().committed(), write_state.history.extents.clone()]
     }
 
     fn start_compactor<'w>(
@@ -420,7 +393,7 @@ impl Disk {
             length: bytes.len() as u64,
             contents: Some(bytes.into()),
         }));
-        for (stream, extents) in STREAMS.into_iter().zip(self.extents(write_state)) {
+        for (stream, Stream { extents, .. }) in STREAMS.into_iter().zip(&write_state.streams) {
             files.extend(extents.iter().map(|it| CheckpointFile {
                 name: format!("{stream}/{}", super::segments::file_name(it.start)),
                 length: it.length,

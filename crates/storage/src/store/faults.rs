@@ -16,7 +16,7 @@ use warpline_format::resources::is_out_of_files;
 use crate::StorageError;
 
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     damage: OnceLock<Fault>,
     write: OnceLock<Fault>,
 }
@@ -84,7 +84,7 @@ impl Faults {
         }
     }
 
-    pub(super) fn write_failed(&self, path: &Path, source: &io::Error) -> StorageError {
+    pub(crate) fn write_failed(&self, path: &Path, source: &io::Error) -> StorageError {
         let (path, message) = (path.to_owned(), source.to_string());
         self.write.get_or_init(|| Fault { path, kind: source.kind(), message }).error()
     }
@@ -94,7 +94,7 @@ impl Faults {
     }
 
     /// Fails if the database must not change.
-    pub(super) fn check(&self) -> Result<(), StorageError> {
+    pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.damage.get().or_else(|| self.write.get()).map_or(Ok(()), |it| Err(it.error()))
     }
 }

@@ -1,7 +1,7 @@
 //! Recovers blocks and the last head from a corrupt database. The LSM tree and the segment files
 //! are read independently, so either can be corrupt.
 //!
-//! Segment files hold one record per block. The [sync marker](super::log) says how far they were fsynced.
+//! Segment files hold one record per block.
 
 use std::{
     fs,
@@ -14,8 +14,8 @@ use warpline_format::frame;
 use super::{
     BlockId, Record,
     disk::{BLOCK_STREAM, STREAMS, TREE},
-    log::{self, ParseBlock},
     segments::{RecordLocation, Segment, Stream},
+    tail::{self, ParseBlock},
     tree::{Tree, TreeOptions},
 };
 use crate::tables::{CONFIRMED, HEAD, Table, block_number_of};
@@ -23,11 +23,11 @@ use crate::tables::{CONFIRMED, HEAD, Table, block_number_of};
 /// After a damaged record, the search for the next one ends after this many bytes.
 const MAX_GAP_BYTES: usize = 16 << 20;
 
-/// The highest block according to the LSM tree, the segment files and the sync marker in `folder`.
+/// The highest block according to the LSM tree, the segment files and an old [sync marker](tail) in `folder`.
 pub(crate) fn last_block(folder: &Path, parse: ParseBlock) -> Option<u64> {
     let newest = blocks_backwards(folder, parse).next();
     let end = newest.as_ref().map_or(0, |(_, record)| record.end());
-    let unreadable = log::last_sync(folder).filter(|(synced, _)| *synced > end);
+    let unreadable = tail::last_sync(folder).filter(|(synced, _)| *synced > end);
     unreadable
         .map(|(_, number)| number)
         .or(newest.map(|(block, _)| block.number))

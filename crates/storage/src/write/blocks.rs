@@ -7,24 +7,20 @@ use crate::{
     BlockReader, StorageError, StoredHeader,
     codec::{self, BlockValues},
     packed::{self, Packing},
-    store::{BlockId, PartialBatch, RecordLocation},
+    store::PartialBatch,
     tables::{HEAD, LogTerm, Table, log_key},
     threads,
     view::{damaged, missing},
 };
 
 impl ExecutedBlock<'_> {
-    pub(crate) fn id(&self) -> BlockId {
-        BlockId::new(self.block.number(), self.block.hash)
-    }
-
-    pub(crate) fn pack(&self, packing: Packing) -> Result<Vec<u8>, StorageError> {
+    fn pack(&self, packing: Packing) -> Result<Vec<u8>, StorageError> {
         let &Self { block, total_difficulty, receipts, access_list, .. } = self;
         let header =
             StoredHeader { header: block.header.clone(), hash: block.hash, total_difficulty };
-        let parts = || (codec::encode_body(block), access_list.map(alloy_rlp::encode));
-        let ((body, access_list), receipts) =
-            packing.join(parts, || codec::encode_receipts(receipts));
+        let body = codec::encode_body(block);
+        let receipts = codec::encode_receipts(receipts);
+        let access_list = access_list.map(alloy_rlp::encode);
         let senders = block.transactions.iter().flat_map(|tx| tx.signer().into_array()).collect();
         let values = BlockValues { header: header.encode(), body, senders, receipts, access_list };
         packed::pack(&values, packing).map_err(|error| damaged("bodies", block.number(), error))
@@ -46,35 +42,18 @@ impl ExecutedBlock<'_> {
     }
 }
 
-/// The encoded block: its location if the write-ahead log has it already, or else its bytes.
-enum BlockRecord {
-    Logged(RecordLocation),
-    New(Vec<u8>),
-}
-
 impl Writer {
     /// Writes blocks with their receipts and index entries. The last one becomes the head.
     pub(super) fn put_blocks(&mut self, blocks: &[ExecutedBlock<'_>]) -> Result<(), StorageError> {
         let transactions = blocks.iter().map(|it| it.block.transactions.len()).sum();
         let prepared = threads::map(blocks, transactions, |block| {
-            let record = match self.batch.logged(block.id()) {
-                Some(place) => Ok(BlockRecord::Logged(place)),
-                None => block.pack(Packing::of(&self.batch)).map(BlockRecord::New),
-            };
-            (record, block.index_entries())
+            (block.pack(Packing::of(&self.batch)), block.index_entries())
         });
         let (records, entries): (Vec<_>, _) = prepared.into_iter().unzip();
-        for (executed @ ExecutedBlock { block, .. }, record) in blocks.iter().zip(records) {
+        for (ExecutedBlock { block, .. }, record) in blocks.iter().zip(records) {
             let (key, has_transactions) =
                 (&block.number().to_be_bytes(), !block.transactions.is_empty());
-            match record? {
-                BlockRecord::Logged(place) => {
-                    self.batch.add_logged(executed.id(), place, has_transactions)
-                }
-                BlockRecord::New(record) => {
-                    self.batch.add_record(Table::Blocks, key, &record, has_transactions)
-                }
-            }
+            self.batch.add_record(Table::Blocks, key, &record?, has_transactions);
             self.set_head(block.number());
         }
         self.batch.merge(entries);

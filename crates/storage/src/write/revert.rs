@@ -42,7 +42,6 @@ impl Writer {
             self.revert_state(block, &changed)?;
             self.remove_block(block)?;
             self.set_head(block - 1);
-            self.batch.end_log();
             let first = self.batch.replace(Table::Tries, &block.to_be_bytes(), None)?;
             let Some(first) = first.map(|first| block_number_of(&first)) else { continue };
             let group = Group { first, last: block, nodes: changed.nodes };

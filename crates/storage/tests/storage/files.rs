@@ -5,11 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use alloy_primitives::U256;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use tempfile::{TempDir, tempdir};
+use warpline_format::frame;
 use warpline_harness::files_in;
-use warpline_storage::{Database, DatabaseOptions, Durability, ExecutedBlock, StorageError};
+use warpline_storage::{Database, DatabaseOptions, Durability, StorageError, block_log};
 
 use crate::common::{
     Change, Step, append_after, assert_state, commit_all, dump, genesis, step, try_dump,
@@ -54,12 +54,6 @@ fn folder_with(files: &[(PathBuf, Vec<u8>)]) -> TempDir {
     folder
 }
 
-fn log(database: &Database, Step { block, receipts, diff: state, .. }: &Step) {
-    let (total_difficulty, trie) = (U256::ZERO, &Default::default());
-    let block = ExecutedBlock { block, total_difficulty, receipts, state, trie, access_list: None };
-    database.log(&block).unwrap();
-}
-
 #[test]
 fn a_damaged_file_is_named_and_gives_no_wrong_entry() {
     let (folder, database, steps) = chain(12);
@@ -102,10 +96,9 @@ fn a_damaged_file_is_named_and_gives_no_wrong_entry() {
 }
 
 #[test]
-fn the_log_keeps_the_blocks_of_a_failed_flush() {
+fn a_failed_flush_is_final_for_the_database_and_its_log() {
     let (folder, database, steps) = chain(3);
-    steps.iter().for_each(|step| log(&database, step));
-    database.sync_log().unwrap();
+    let (mut log, _) = database.open_log(block_log::FOLDER).unwrap().unwrap();
     let mut writer = database.writer().unwrap();
     append_after(&mut writer, &database.view().unwrap().state(), &steps).unwrap();
     let (tables, away) =
@@ -114,9 +107,11 @@ fn the_log_keeps_the_blocks_of_a_failed_flush() {
     writer.commit(Durability::Durable).unwrap_err();
     fs::rename(&away, &tables).unwrap();
     database.flush().unwrap_err();
+    log.add(&steps[0].block).unwrap_err();
     drop(database);
     let database = Database::open(folder.path(), THOROUGH).unwrap();
-    assert_eq!((database.view().unwrap().head().header.number, database.logged().count()), (0, 3));
+    assert_eq!(database.view().unwrap().head().header.number, 0);
+    assert!(!Database::has_log(folder.path()));
 }
 
 #[test]
@@ -130,61 +125,65 @@ fn a_damaged_version_file_leaves_the_chain_readable() {
     assert!(Database::open(folder.path(), THOROUGH).unwrap_err().is_damage());
 }
 
+/// An older release logs its blocks in the segment files, and notes its last fsync in the file `confirmed`.
 #[test]
-fn the_log_tells_a_torn_block_from_a_damaged_one() {
+fn the_migration_of_a_log_tells_a_torn_block_from_a_damaged_one() {
     let (folder, database, steps) = chain(4);
     let is_log = |file: &&mut (PathBuf, Vec<u8>)| file.0.parent().unwrap().ends_with("blocks");
     let mut ends = Vec::new();
-    for step in &steps {
-        log(&database, step);
-        if step.block.number() == 3 {
-            database.sync_log().unwrap();
-        }
+    for step in steps.chunks(1) {
+        let mut writer = database.writer().unwrap();
+        append_after(&mut writer, &database.view().unwrap().state(), step).unwrap();
+        writer
+            .commit(if ends.is_empty() { Durability::Durable } else { Durability::Deferred })
+            .unwrap();
         ends.push(files(folder.path()).iter_mut().find(is_log).unwrap().1.len());
     }
-    commit_all(&database, &steps[..1]).unwrap();
-    let mut writer = database.writer().unwrap();
-    append_after(&mut writer, &database.view().unwrap().state(), &steps[1..2]).unwrap();
-    writer.commit(Durability::Deferred).unwrap();
-    let killed = files(folder.path());
+    let mut killed = files(folder.path());
+    let synced = [ends[2] as u64, 3].map(u64::to_be_bytes);
+    killed.push(("warpline.db/confirmed".into(), frame::plain(synced.as_flattened())));
     for at in (ends[0]..ends[3]).step_by(29) {
         let mut files = killed.clone();
         let bytes = &mut files.iter_mut().find(is_log).unwrap().1;
-        assert_eq!(bytes.len(), ends[3], "a commit has written a logged block again");
         if at % 2 == 0 {
             bytes.truncate(at)
         } else {
             bytes[at] ^= 4
         }
         let (folder, intact) = (folder_with(&files), ends.partition_point(|end| *end <= at));
+        drop(Database::open(folder.path(), THOROUGH).unwrap());
+        assert!(!folder.path().join("warpline.db/confirmed").exists());
         let database = Database::open(folder.path(), THOROUGH).unwrap();
-        let logged = database.logged().map(|it| it.unwrap().hash);
-        assert!(logged.eq(steps[1..intact].iter().map(|it| it.block.hash)), "byte {at}");
+        let (log, choices) = database.open_log(block_log::FOLDER).unwrap().unwrap();
+        let logged = Vec::from_iter(choices.iter().map(|choice| choice.head.hash));
+        assert!(logged.iter().eq(steps[1..intact].iter().map(|it| &it.block.hash)), "byte {at}");
+        assert!(logged.into_iter().all(|hash| log.index().is_valid(hash)));
         commit_all(&database, &steps[1..intact]).unwrap();
-        drop(database);
-        let database = Database::open(folder.path(), THOROUGH).unwrap();
         assert_eq!(database.view().unwrap().lost_until(), (intact < 3).then_some(3), "byte {at}");
         commit_all(&database, &steps[intact..]).unwrap();
         assert_eq!(database.view().unwrap().lost_until(), None);
-        assert!(!Database::has_log(folder.path()));
         assert_eq!(database.check(|_| {}).unwrap().blocks, 5);
     }
 }
 
 #[test]
-fn removed_blocks_do_not_return_from_the_log() {
-    let (folder, database, steps) = chain(3);
-    steps.iter().for_each(|step| log(&database, step));
-    database.sync_log().unwrap();
+fn the_block_log_continues_the_segments_of_a_damaged_database() {
+    let (folder, database, steps) = chain(5);
+    let (mut log, _) = database.open_log(block_log::FOLDER).unwrap().unwrap();
+    for Step { block, .. } in &steps[2..] {
+        log.add(block).unwrap();
+        log.choose((block.number(), block.hash).into(), None).unwrap();
+    }
+    log.sync().unwrap();
     commit_all(&database, &steps[..2]).unwrap();
-    let mark = files(folder.path()).into_iter().find(|it| it.0.ends_with("confirmed")).unwrap();
-    let mut writer = database.writer().unwrap();
-    writer.revert_to(1).unwrap();
-    writer.commit(Durability::Durable).unwrap();
-    // A power failure can bring back a deleted file.
-    let folder = folder_with(&[files(folder.path()), vec![mark]].concat());
-    let database = Database::open(folder.path(), THOROUGH).unwrap();
-    assert_eq!((database.logged().count(), database.view().unwrap().lost_until()), (0, None));
+    drop(database);
+    let tables = folder.path().join("warpline.db");
+    fs::write(tables.join("tree/current"), "damaged").unwrap();
+    let damage = Database::open_or_assess(folder.path(), OPTIONS).unwrap().unwrap_err();
+    assert_eq!(damage.last_block, 5);
+    assert_eq!(Database::salvage_id(&tables, 4), Some((4, steps[3].block.hash)));
+    let salvaged = Database::salvage(&tables, 1..=5).map(|block| block.hash);
+    assert!(salvaged.eq(steps.iter().map(|step| step.block.hash)));
 }
 
 #[test]
@@ -318,13 +317,13 @@ fn the_segments_of_a_damaged_database_show_its_blocks_without_the_removed_ones()
     bytes[20] ^= 1;
     fs::write(segment, bytes).unwrap();
     fs::write(tables.join("tree/current"), "damaged").unwrap();
-    assert_eq!(Database::salvage(&tables, 1).count(), 0);
+    assert_eq!(Database::salvage(&tables, 1..=4).count(), 0);
     assert_eq!(
         Database::open_or_assess(folder.path(), OPTIONS).unwrap().unwrap_err().last_block,
         4
     );
     assert!(
-        Database::salvage(&tables, 2)
+        Database::salvage(&tables, 2..=6)
             .map(|it| it.hash)
             .eq(steps[1..4].iter().map(|it| it.block.hash))
     );

@@ -15,8 +15,8 @@ use std::{
 use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use warpline_node::{Quarantine, QuarantineCause, has_log};
-use warpline_storage::{Database, DatabaseOptions, StorageError};
+use warpline_node::{Quarantine, QuarantineCause};
+use warpline_storage::{Database, DatabaseOptions, StorageError, block_log};
 use warpline_terminal::{Printer, SUCCESS};
 
 use self::{manifest::Manifest, tables::Copied};
@@ -31,10 +31,8 @@ const UNFINISHED: &str = "unfinished";
 const ASIDE: &str = "check";
 /// The directory with the blocks that a chain with a peg has left. A late sweep can still anchor one.
 const LEFT: &str = "left/";
-/// The directory with the valid blocks and the final block of a node under a consensus client.
+/// The directory of the block log.
 const CONSENSUS: &str = "consensus/";
-/// The file with which the node notices the loss of that directory.
-const CONSENSUS_NEEDED: &str = "consensus.needed";
 
 /// The arguments of `db backup`.
 #[derive(Args, Debug)]
@@ -106,13 +104,17 @@ fn write_backup(
     } else {
         copy(&source.join(Database::FILE_NAME), &copied)?;
     }
+    // Only the log of a consensus client has more than the newest blocks of the chain.
+    let has_own_log = block_log::last_choice(source)?.is_some_and(|last| last.finals.is_none());
+    let needs_log = is_stopped && (!has_own_log || Database::has_log(source));
     // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
     for name in file_names(source)? {
-        let is_block_log =
-            (name.starts_with("blocks-") || name.starts_with(CONSENSUS)) && name.ends_with(".log");
+        let is_log_file = name.starts_with("blocks-") || name.starts_with(CONSENSUS);
+        // With the marker, the check of the copy notices a log that lacks its end.
+        let is_block_log = is_log_file && name.ends_with(".log") || name == block_log::MARKER;
         let is_left_block =
             name.starts_with(LEFT) && (name.ends_with(".rlp") || name.ends_with(".log"));
-        if name == TREASURY_HISTORY || is_left_block || (is_block_log && is_stopped) {
+        if name == TREASURY_HISTORY || is_left_block || (is_block_log && needs_log) {
             copy(&source.join(&name), &staging.path().join(&name))?;
         } else if name == CLUSTER_LOG {
             // With an old Raft log, a member could vote twice in a term, or forget a block that it has
@@ -126,18 +128,17 @@ fn write_backup(
             && !name.starts_with(CONSENSUS)
             && name != Database::FILE_NAME
             && name != Quarantine::FILE_NAME
-            && name != CONSENSUS_NEEDED
         {
             notes.push(format!("not included: {name}"));
         }
     }
-    if source.join(CONSENSUS).is_dir() && !staging.path().join(CONSENSUS).exists() {
+    if !has_own_log && source.join(CONSENSUS).is_dir() && !staging.path().join(CONSENSUS).exists() {
         notes.push(format!(
             "not included: {CONSENSUS}, which has the final block's hash and valid blocks outside the chain"
         ));
     }
     drop(lock);
-    if !tables::exist(source) && has_log(staging.path()) {
+    if !tables::exist(source) && Database::has_log(staging.path()) {
         notes.push(
             "migrated: the node is older than 0.2.0 and was killed, so its release cannot open this backup. To be \
              able to go back, also copy the data directory, which is unchanged"
@@ -145,7 +146,7 @@ fn write_backup(
         );
     }
     let (head, blocks) = match base {
-        _ if !tables::exist(source) && !has_log(staging.path()) => {
+        _ if !tables::exist(source) && !Database::has_log(staging.path()) => {
             check_aside(staging.path(), options)?
         }
         None => check(staging.path(), options, true)?,
@@ -262,7 +263,7 @@ fn verify(
 
 /// Opens a copy with all its blocks. Unless a log must be replayed, the copy keeps its schema.
 fn open_copy(directory: &Path, options: DatabaseOptions) -> anyhow::Result<Database> {
-    if !has_log(directory) {
+    if !Database::has_log(directory) {
         let database = Database::open_to_verify(directory, options)?;
         if database.view()?.lost_until().is_none() {
             return Ok(database);

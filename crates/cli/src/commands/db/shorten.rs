@@ -1,7 +1,7 @@
 //! `warpline db prune` and `warpline db rewind`: remove the oldest or the newest part of a chain.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{BufWriter, Write as _},
     time::{Duration, Instant},
 };
@@ -12,7 +12,7 @@ use warpline_engine::EngineConfig;
 use warpline_node::{
     Chain, ChainOptions, Clock, History, Snapshot, encode_block, pool::forget_transactions,
 };
-use warpline_storage::Durability;
+use warpline_storage::{Durability, block_log};
 use warpline_terminal::{Printer, SUCCESS, counted, sync_folder};
 
 use crate::shared::datadir::{
@@ -114,6 +114,11 @@ pub(super) fn rewind(args: &RewindArgs) -> anyhow::Result<u8> {
         }
         file.into_inner()?.sync_all().and_then(|()| sync_folder(&directory))?;
         printer.line(format_args!("saved the blocks in {}", path.display()))?;
+    }
+    // A later repair could take the removed blocks from the node's own log. The database needs nothing of it.
+    if block_log::last_choice(&directory)?.is_some_and(|choice| choice.finals.is_none()) {
+        let log = directory.join(block_log::FOLDER);
+        fs::remove_dir_all(&log).with_context(|| log.display().to_string())?;
     }
     while chain.head().header.number > last {
         let next = chain.head().header.number.saturating_sub(STEP_BLOCKS).max(last);

@@ -5,8 +5,8 @@ use std::path::Path;
 use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use warpline_node::{backup::request_state, logged_final_block, snapshot};
-use warpline_storage::{Database, StorageError};
+use warpline_node::{backup::request_state, snapshot};
+use warpline_storage::{Database, StorageError, block_log};
 use warpline_terminal::{Output, Printer, SUCCESS};
 
 use crate::shared::{
@@ -58,7 +58,8 @@ pub(crate) fn run(args: &SnapshotArgs) -> anyhow::Result<u8> {
     let history = directory.join(TREASURY_HISTORY);
     let has_default_anchor = args.block.is_none() && history.exists();
     let anchor = has_default_anchor.then(|| last_anchor(&history)).transpose()?;
-    let finalized = logged_final_block(&directory)?;
+    let finals = block_log::last_choice(&directory)?.and_then(|last| last.finals);
+    let finalized = finals.map(|[_, finalized]| finalized.number);
     let number = match args.block {
         Some(Block::Number(number)) => Some(number),
         None if has_default_anchor || finalized.is_none() => anchor.map(|anchor| anchor.number),

@@ -138,7 +138,7 @@ impl Wanted<'_> {
             return Err(Lack::Blocks(format!("its block {number} is not that of this node")));
         }
         let salvaged = match self.is_sequencer {
-            true => Database::salvage(&tables, head.saturating_add(1)).count(),
+            true => Database::salvage(&tables, head.saturating_add(1)..=self.last_block).count(),
             false => 0,
         };
         let reached = head + salvaged as u64;

@@ -13,6 +13,7 @@ use warpline_storage::{Database, Durability, StorageError, View};
 
 use crate::{
     chain::{
+        Decider,
         background::AFTER_ANSWER,
         fork::Fork,
         history::Expiry,
@@ -38,36 +39,14 @@ const BATCH_BLOCKS: usize = 512;
 const BATCH_CACHE_DIVISOR: usize = 8;
 /// The most blocks that stay in memory because a consensus client may still replace them.
 const MAX_HELD_BLOCKS: usize = 4;
-/// A commit is made durable after this many blocks, or `MAX_LOGGED_GAS`, which bounds the replay of the write-ahead log
+/// A commit is made durable after this many blocks, or `MAX_LOGGED_GAS`, which bounds the replay of the log
 /// after a crash. A full memtable can force a flush earlier.
 const MAX_LOGGED_BLOCKS: u64 = 8192;
 const MAX_LOGGED_GAS: u64 = 4_000_000_000;
-/// The node is not ready while a write or a sync of the log takes longer.
-pub(in crate::chain) const MAX_LOG_TIME: Duration = Duration::from_secs(30);
 /// The node is not ready while the write of a batch takes longer.
 const MAX_BATCH_TIME: Duration = Duration::from_secs(120);
 /// The delay before a batch is retried after a lack of file descriptors.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
-
-/// The mode of the write-ahead log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::chain) enum Logging {
-    /// There is no log, so each commit needs an fsync.
-    Off,
-    /// Blocks are logged without an fsync.
-    Unsynced,
-    /// Each block is logged and fsynced before readers see it.
-    Synced,
-    /// The [block log](crate::chain::block_log) of a consensus client has each block.
-    Choices,
-}
-
-impl Logging {
-    /// Whether the database's own log gets each new head.
-    pub(super) const fn is_in_database(self) -> bool {
-        matches!(self, Self::Unsynced | Self::Synced)
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -91,7 +70,8 @@ pub(super) struct State {
     /// Approximate size of the unwritten blocks in memory.
     pub(super) unwritten_bytes: usize,
     batch_bytes: usize,
-    pub(super) logging: Logging,
+    /// `None` without a log. Each commit then needs an fsync.
+    pub(super) decider: Option<Decider>,
     /// The rules for pruning old blocks and states.
     pub(super) expiry: Expiry,
     /// The blocks since the last durable commit, and their gas.
@@ -131,11 +111,11 @@ impl State {
         if self.due.is_none() {
             self.deadline = now + MAX_DELAY;
         }
-        // With a write-ahead log, the blocks survive a crash, so the writer waits for a larger batch. Fewer commits
+        // With a log, the blocks survive a crash, so the writer waits for a larger batch. Fewer commits
         // write less, because each one adds the replaced trie nodes to the history.
-        let delay = if self.logging == Logging::Off { IDLE_DELAY } else { MAX_DELAY };
+        let delay = if self.decider.is_none() { IDLE_DELAY } else { MAX_DELAY };
         if self.has_batches(1) {
-            self.deadline = self.deadline.min(if self.logging == Logging::Choices {
+            self.deadline = self.deadline.min(if self.decider == Some(Decider::Client) {
                 now + AFTER_ANSWER
             } else {
                 now
@@ -156,7 +136,7 @@ impl State {
     fn next_batch(&mut self) -> ChainView {
         let (head, wants_all) =
             (self.view.head().header.number, std::mem::take(&mut self.wants_all));
-        let holds = self.logging == Logging::Choices && !wants_all && !self.is_stopping;
+        let holds = self.decider == Some(Decider::Client) && !wants_all && !self.is_stopping;
         let (finalized, mut bytes) = (self.view.finality().finalized(head), 0);
         let held = self.tree.trunk().iter().rev().take(MAX_HELD_BLOCKS).take_while(|block| {
             bytes += block.bytes;
@@ -173,7 +153,7 @@ impl State {
         }
         let is_log_short =
             self.logged_blocks < MAX_LOGGED_BLOCKS && self.logged_gas < MAX_LOGGED_GAS;
-        if self.logging != Logging::Off && is_log_short {
+        if self.decider.is_some() && is_log_short {
             return Durability::Deferred;
         }
         (self.logged_blocks, self.logged_gas) = (0, 0);
@@ -208,7 +188,7 @@ impl Shared {
             view,
             unwritten_bytes: 0,
             batch_bytes: (database.cache_bytes() / BATCH_CACHE_DIVISOR).max(1),
-            logging: Logging::Off,
+            decider: None,
             expiry: Expiry::default(),
             logged_blocks: 0,
             logged_gas: 0,
@@ -246,10 +226,6 @@ impl Shared {
             self.changed.notify_all();
         }
         Arc::clone(&state.view)
-    }
-
-    pub(super) fn sync_log(&self) -> Result<(), StorageError> {
-        self.health.watch_write(Concern::BlockLogSync, MAX_LOG_TIME, || self.database.sync_log())
     }
 
     /// Lets the writer start, and waits until it has ended a batch.

@@ -10,7 +10,7 @@ use warpline_storage::{Database, Space, StorageError};
 use super::batch::Shared;
 use crate::{
     chain::{
-        certified::Certified, finality::Finality, fork::Fork, reverts::RevertSummary,
+        finality::Finality, fork::Fork, peg::certified::Certified, reverts::RevertSummary,
         view::ChainView,
     },
     health::Health,
@@ -102,6 +102,11 @@ impl ChainReader {
         }
     }
 
+    /// Whether [`view_with`](Self::view_with) lacks this valid block until the chain [wakes](crate::Chain::wake) it.
+    pub(crate) fn is_dormant(&self, hash: B256) -> bool {
+        self.shared().state.lock().tree.dormant.contains(&hash)
+    }
+
     /// Sets which blocks are final. It takes microseconds and does not touch the disk, so the
     /// node can call it for each block. A restart forgets it.
     pub fn set_finality(&self, finality: Finality) {
@@ -161,7 +166,7 @@ impl ChainReader {
         Some(Space { free, reserve: reserve + unwritten as u64 })
     }
 
-    /// As [`written`](Self::written), without an fsync. After a crash, the write-ahead log restores
+    /// As [`written`](Self::written), without an fsync. After a crash, the log restores
     /// the blocks.
     pub(crate) fn committed(
         &self,

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use alloy_eips::BlockId;
+use alloy_primitives::B256;
 use warpline_calls::TraceMemory;
 use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
 use warpline_profile::abi::Abis;
+use warpline_storage::StorageError;
 
 use super::{
     Deadline, RpcError, Settings, Weight,
@@ -190,10 +192,22 @@ impl Call {
     pub(super) fn branch_of(&self, id: BlockId) -> Result<Arc<ChainView>, RpcError> {
         match id {
             BlockId::Hash(it) if it.require_canonical != Some(true) => {
-                Ok(self.context().reader.view_with(it.block_hash)?)
+                self.view_with(it.block_hash)
             }
             _ => Ok(self.view()),
         }
+    }
+
+    /// Returns the current view, or the side branch that ends with block `hash`.
+    pub(super) fn view_with(&self, hash: B256) -> Result<Arc<ChainView>, RpcError> {
+        let reader = &self.context().reader;
+        // The node has called a dormant block valid, so it must not deny it.
+        if reader.is_dormant(hash) {
+            let wake = move |builder: &mut Builder| builder.chain.wake(hash);
+            let woken = self.node.sequencer()?.run_until(self.deadline.at(), wake);
+            woken.ok_or(StorageError::TimedOut)?;
+        }
+        Ok(reader.view_with(hash)?)
     }
 
     /// Returns the view that has the block with this id. For `pending`, its head is the block that the

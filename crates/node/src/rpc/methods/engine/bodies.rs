@@ -59,7 +59,7 @@ fn bodies_by_hash<const VERSION: u8, Body: From<ExecutionPayloadBodyV2>>(
         return Err(EngineError::TooLarge { max: MAX_BODIES }.into());
     }
     let find = |hash| {
-        let view = call.context().reader.view_with(hash)?;
+        let view = call.view_with(hash)?;
         Ok(view.number(hash)?.map_or(Ok(None), |number| body(&view, number, VERSION))?)
     };
     hashes.into_iter().map(find).collect()

@@ -3,11 +3,14 @@
 //! ```text
 //! file     SEQUENCE-SALT.log, with one checksummed frame for each record
 //! record   salt (8 bytes) ++ version (1 byte) ++ kind (1 byte) ++ content
-//! kind 0   a block: id ++ hash of the parent ++ RLP
+//! kind 0   a block before its execution: id ++ hash of the parent ++ RLP
 //! kind 1   a valid block: hash
-//! kind 2-4 a choice, by its status: the ids of the head, the safe and the final block
+//! kind 2-4 a choice, by its status: the id of the head. A consensus client adds those of the safe and the final block
+//! kind 5   an executed block: id ++ hash of the parent ++ RLP of the list of the block and its senders
 //! id       number (8 bytes, big-endian) ++ hash
 //! ```
+//!
+//! Version 1 has neither kind 5 nor a choice without final blocks.
 //!
 //! After damage, a reader searches for the next record. The salt is random, so no transaction can contain a forged one.
 
@@ -22,11 +25,13 @@ use std::{
 use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use warpline_format::{Newer, disk::sync_folder, frame};
-use warpline_storage::StorageError;
 
-use crate::chain::head::FinalBlocks;
+use crate::StorageError;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
+
+/// The safe and the final block of a consensus client. A zero hash means that there is no such block yet.
+pub type FinalBlocks = [BlockNumHash; 2];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileName {
@@ -34,22 +39,42 @@ pub(super) struct FileName {
     salt: u64,
 }
 
+/// The end of a record in the log. Later records have greater places.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) sequence: u64,
+    pub(super) end: u64,
+}
+
 pub(super) enum Record<'b> {
-    Block { id: BlockNumHash, parent: B256, rlp: &'b [u8] },
+    Block { id: BlockNumHash, parent: B256, form: Form, rlp: &'b [u8] },
     Valid(B256),
     Choice(Choice),
 }
 
-/// A fork choice.
+/// The kinds of records with a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::chain) struct Choice {
-    pub(in crate::chain) head: BlockNumHash,
-    pub(in crate::chain) finals: FinalBlocks,
-    pub(in crate::chain) status: ChoiceStatus,
+pub(super) enum Form {
+    /// It needs a [`Record::Valid`].
+    Signed = 0,
+    /// It is valid, and has its senders.
+    Executed = 5,
 }
 
+/// A change of the chain's head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::chain) enum ChoiceStatus {
+pub struct Choice {
+    /// The new head.
+    pub head: BlockNumHash,
+    /// `None` unless a consensus client has chosen the head.
+    pub finals: Option<FinalBlocks>,
+    /// How durable the choice was when its record was written.
+    pub status: ChoiceStatus,
+}
+
+/// The steps through which a [`Choice`] goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChoiceStatus {
     /// A power failure may have lost earlier records.
     Appended = 2,
     /// All earlier records were on the disk.
@@ -58,7 +83,18 @@ pub(in crate::chain) enum ChoiceStatus {
     Closed = 4,
 }
 
+impl Place {
+    pub(super) const fn is_in(self, file: FileName) -> bool {
+        self.sequence == file.sequence
+    }
+}
+
 impl Choice {
+    /// Whether the database needs no earlier record.
+    pub fn is_closed(self) -> bool {
+        self.status == ChoiceStatus::Closed
+    }
+
     /// This choice after an fsync.
     pub(super) fn synced(self) -> Self {
         if self.status == ChoiceStatus::Appended {
@@ -74,8 +110,8 @@ impl FileName {
         Self { sequence: last.map_or(0, |last| last.sequence) + 1, salt: rand::random() }
     }
 
-    pub(super) const fn sequence(self) -> u64 {
-        self.sequence
+    pub(super) const fn place(self, end: u64) -> Place {
+        Place { sequence: self.sequence, end }
     }
 
     /// The files of the log in `folder`, oldest first.
@@ -110,7 +146,7 @@ impl FileName {
         mut visit: impl FnMut(Record<'_>, Range<u64>),
     ) -> Result<usize, StorageError> {
         let path = self.path(folder);
-        let bytes = fs::read(&path).map_err(super::io_error(&path))?;
+        let bytes = fs::read(&path).map_err(StorageError::io(&path))?;
         let unknown = |source| StorageError::UnknownFormat { path: path.clone(), source };
         let mut start = 0;
         let mut skipped = 0;
@@ -128,12 +164,13 @@ impl FileName {
     pub(super) fn encode(self, record: &Record<'_>) -> Vec<u8> {
         let encode_id = |id: BlockNumHash| [&id.number.to_be_bytes()[..], &id.hash[..]].concat();
         let (kind, ids, rest) = match *record {
-            Record::Block { id, parent, rlp } => {
-                (0, [encode_id(id), parent.to_vec()].concat(), rlp)
+            Record::Block { id, parent, form, rlp } => {
+                (form as u8, [encode_id(id), parent.to_vec()].concat(), rlp)
             }
             Record::Valid(hash) => (1, hash.to_vec(), &[][..]),
-            Record::Choice(Choice { head, finals: [safe, finalized], status }) => {
-                (status as u8, [head, safe, finalized].map(encode_id).concat(), &[][..])
+            Record::Choice(Choice { head, finals, status }) => {
+                let ids = [head].into_iter().chain(finals.into_iter().flatten());
+                (status as u8, ids.flat_map(encode_id).collect(), &[][..])
             }
         };
         frame::plain(&[&self.salt.to_be_bytes()[..], &[VERSION, kind], &ids, rest].concat())
@@ -177,10 +214,11 @@ fn parse(kind: u8, mut content: &[u8]) -> Option<Record<'_>> {
     };
     let rest = &mut content;
     let status = match kind {
-        0 => {
+        0 | 5 => {
             return Some(Record::Block {
                 id: id(rest)?,
                 parent: B256::new(take(rest)?),
+                form: if kind == 0 { Form::Signed } else { Form::Executed },
                 rlp: rest,
             });
         }
@@ -190,5 +228,7 @@ fn parse(kind: u8, mut content: &[u8]) -> Option<Record<'_>> {
         4 => ChoiceStatus::Closed,
         _ => return None,
     };
-    Some(Record::Choice(Choice { head: id(rest)?, finals: [id(rest)?, id(rest)?], status }))
+    let head = id(rest)?;
+    let finals = if rest.is_empty() { None } else { Some([id(rest)?, id(rest)?]) };
+    Some(Record::Choice(Choice { head, finals, status }))
 }

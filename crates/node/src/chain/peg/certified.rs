@@ -11,9 +11,8 @@ use alloy_eips::BlockNumHash;
 use tokio::sync::Notify;
 use warpline_chain::{CreditSource, PegError, PegRules};
 use warpline_format::disk::replace;
-use warpline_storage::{Database, StorageError};
+use warpline_storage::{Database, StorageError, versioned};
 
-use super::log;
 use crate::peg::Countersigned;
 
 /// The finality of a sidechain whose operators certify blocks, as readers see it.
@@ -59,7 +58,7 @@ fn path(database: &Database) -> Option<PathBuf> {
 /// again.
 pub(super) fn read(database: &Database) -> Result<Option<Countersigned>, StorageError> {
     let Some(path) = path(database) else { return Ok(None) };
-    let found = log::read_record::<String>(&path)?.map(|json| serde_json::from_str(&json));
+    let found = versioned::read_file::<String>(&path)?.map(|json| serde_json::from_str(&json));
     found.transpose().map_err(|error| StorageError::Io { path, source: error.into() })
 }
 
@@ -70,7 +69,9 @@ pub(super) fn write(
 ) -> Result<(), StorageError> {
     let Some(path) = path(database) else { return Ok(()) };
     replace(&path, |file| {
-        file.write_all(&log::encode_record(&serde_json::to_string(countersigned)?))
+        let mut record = Vec::new();
+        versioned::append(&mut record, alloy_rlp::encode(serde_json::to_string(countersigned)?), 1);
+        file.write_all(&record)
     })
     .map_err(|source| StorageError::Io { path, source })
 }

@@ -1,75 +1,28 @@
-//! The write-ahead log `blocks-N.log` of releases before 0.2.0. Later releases have that log in the database.
+//! The write-ahead log `blocks-N.log` of releases before 0.2.0.
 //!
-//! Each [record](crate::chain::log) is a list of a block and the senders of its transactions.
+//! Each [record](crate::versioned) is a list of a block and the senders of its transactions.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-use alloy_consensus::Block;
-use alloy_primitives::Address;
-use alloy_rlp::RlpDecodable;
-use warpline_primitives::{RecoveredBlock, Transaction};
-use warpline_replay::Rejection;
-use warpline_storage::StorageError;
+use warpline_primitives::RecoveredBlock;
 
-use crate::chain::{
-    Chain, ImportError,
-    log::{content, read_record, unframe},
+use crate::{
+    StorageError,
+    block_rlp::WithSenders,
+    versioned::{content, split},
 };
 
 /// A log record that is damaged, or whose block the chain rejects. The records before it are valid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}: cannot restore the block at byte {offset}", .path.display())]
-pub(in crate::chain) struct DamagedLog {
+pub struct DamagedLog {
     /// The path of the file.
     path: PathBuf,
     /// The start of the record.
     offset: usize,
-}
-
-#[derive(RlpDecodable)]
-struct Payload {
-    block: Block<Transaction>,
-    senders: Vec<Address>,
-}
-
-impl Payload {
-    fn into_block(self) -> RecoveredBlock {
-        let Self { block, senders } = self;
-        let transactions = block.body.transactions.into_iter().zip(senders);
-        let transactions =
-            transactions.map(|(tx, sender)| warpline_storage::with_sender(tx, sender));
-        RecoveredBlock {
-            hash: block.header.hash_slow(),
-            header: block.header,
-            transactions: transactions.collect(),
-            ommers: block.body.ommers,
-            withdrawals: block.body.withdrawals,
-        }
-    }
-}
-
-impl Chain {
-    /// Imports the blocks of the log in `directory`. Returns the files that [`remove`] must keep.
-    pub(in crate::chain) fn replay_old_log(
-        &mut self,
-        directory: &Path,
-    ) -> Result<Vec<DamagedLog>, ImportError> {
-        read(directory, |block| match self.restore_block(block) {
-            Ok(()) => Ok(true),
-            // A power failure can undo the deletion of an old log file.
-            Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
-            Err(error) if error.peg_refusal().is_some() => Ok(false),
-            Err(error) => Err(error),
-        })
-    }
-}
-
-/// Reads a file with the record of one block.
-pub(super) fn read_block(path: &Path) -> Result<Option<RecoveredBlock>, StorageError> {
-    Ok(read_record(path)?.map(Payload::into_block))
 }
 
 /// The files of the log, oldest first.
@@ -88,15 +41,12 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
 }
 
 /// Whether `directory` has such a log.
-pub(in crate::chain) fn exists(directory: &Path) -> bool {
+pub(crate) fn exists(directory: &Path) -> bool {
     files(directory).is_ok_and(|files| !files.is_empty())
 }
 
 /// Deletes the log, after the database has its blocks. Damaged files are kept under other names.
-pub(in crate::chain) fn remove(
-    directory: &Path,
-    damaged: &[DamagedLog],
-) -> Result<(), StorageError> {
+pub fn remove(directory: &Path, damaged: &[DamagedLog]) -> Result<(), StorageError> {
     for damage in damaged {
         tracing::error!(%damage, "the rest of this log is kept as a file that ends in .damaged");
     }
@@ -116,7 +66,7 @@ pub(in crate::chain) fn remove(
 /// A power failure can leave a torn record at the end of the newest file, and undo deletions.
 ///
 /// Fails before the first block if any record has a newer or unknown format.
-fn read<E: From<StorageError>>(
+pub fn read<E: From<StorageError>>(
     directory: &Path,
     add: impl FnMut(RecoveredBlock) -> Result<bool, E>,
 ) -> Result<Vec<DamagedLog>, E> {
@@ -135,9 +85,9 @@ fn visit<E: From<StorageError>>(
             fs::read(&path).map_err(|source| StorageError::Io { path: path.clone(), source })?;
         let name = path.strip_prefix(directory).unwrap_or(&path);
         let mut offset = 0;
-        while let Some((payload, after)) = unframe(&bytes[offset..])
+        while let Some((payload, after)) = split(&bytes[offset..])
             && add(content(name, payload)
-                .map(Payload::into_block)
+                .map(WithSenders::into_block)
                 .map_err(|error| error.in_file(directory))?)?
         {
             offset = bytes.len() - after.len();
@@ -155,12 +105,11 @@ mod tests {
     use warpline_format::frame;
 
     use super::*;
-    use crate::chain::log::{encode_record, plain_block};
 
     fn encode(block: &RecoveredBlock) -> Vec<u8> {
-        #[derive(alloy_rlp::RlpEncodable)]
-        struct Payload<'b>(Block<&'b Transaction>, Vec<Address>);
-        encode_record(&Payload(plain_block(block), Vec::new()))
+        let mut record = Vec::new();
+        crate::versioned::append(&mut record, WithSenders::encode(block), 1);
+        record
     }
 
     fn block(number: u64) -> RecoveredBlock {
