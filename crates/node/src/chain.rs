@@ -40,6 +40,7 @@ mod reverts;
 mod rules;
 mod sealed;
 mod spare_memory;
+mod state;
 mod steps;
 mod tree;
 mod tries;
@@ -67,7 +68,8 @@ pub use self::{
     log::Decider,
     open::{Adopted, ChainSource, OpenError},
     sealed::NewBlock,
-    view::{ChainState, ChainView},
+    state::ChainState,
+    view::ChainView,
     writer::ChainReader,
 };
 
