@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster of three machines one at a time under load, and checks that nothing is lost.
+"""Upgrades a killed sequencer, and then a cluster of three machines one at a time under load, and checks that nothing is lost.
 
 A transaction counts as acknowledged when a client has its receipt. At the end, each machine must
 have each receipt unchanged, the same blocks, and a sound database. Each machine leads in each mixture
-of releases. To test going back, swap the programs. The nodes log to standard error.
+of releases, and keeps a transaction in its mempool. To test going back, swap the programs. The nodes log to standard error.
 """
 
 import argparse
@@ -25,6 +25,8 @@ from harness.waiting import CallError, until
 from nodes import CHAIN_ID, Node, Wallet, cluster, order
 
 PAYEE = "0x" + "77" * 20
+# No client pays from this account.
+SPARE_ACCOUNT = 0
 
 
 class Load:
@@ -74,6 +76,32 @@ class Load:
         print(f"longest time without a receipt: {pause_s:.1f} s")
 
 
+class Waiting:
+    """A transaction that waits in one mempool for the one before it."""
+
+    def __init__(self, node: Node, wallet: Wallet, account: int) -> None:
+        self.node = node
+        self.first, second = (wallet.sign(account, to=wallet.accounts[account], gas=hex(21_000)) for _ in range(2))
+        self.hash = until("the mempool", lambda: node.call("eth_sendRawTransaction", second))
+
+    def release(self) -> None:
+        until("the waiting transaction", lambda: self.node.call("eth_getTransactionByHash", self.hash))
+        self.node.include(self.first)
+        until("the receipt of the waiting transaction", lambda: self.node.call("eth_getTransactionReceipt", self.hash))
+
+
+def upgrade_sequencer(args: argparse.Namespace, folder: Path, wallet: Wallet) -> None:
+    """Only the log of the old release has the blocks."""
+    with Node(args.old, "node", "--chain", folder / "genesis.json", "--datadir", folder / "alone", "--mine", "auto") as node:
+        receipts = [node.include(wallet.sign(0, to=PAYEE, gas=hex(21_000))) for _ in range(args.receipts)]
+        waiting = Waiting(node, wallet, 0)
+        node.kill()
+        node.start(args.new)
+        assert receipts == [node.call("eth_getTransactionReceipt", receipt["transactionHash"]) for receipt in receipts]
+        waiting.release()
+    print(f"the killed sequencer has its {len(receipts)} receipts and its mempool", flush=True)
+
+
 def hand_over(program: Path, folder: Path, address: str) -> None:
     def leads() -> bool:
         status = json.loads(order(program, folder, address, "status", "--json", "-"))
@@ -89,11 +117,13 @@ def upgrade(args: argparse.Namespace, folder: Path, addresses: list[str], load: 
     for index, node in enumerate(load.nodes):
         hand_over(args.old, folder, addresses[index if args.kill else index - 1])
         load.wait_for(args.receipts)
+        waiting = Waiting(node, load.wallet, SPARE_ACCOUNT)
         if args.kill:
             node.kill()
         else:
             node.stop()
         node.start(args.new)
+        waiting.release()
         load.wait_for(args.receipts)
         for leader, operator in zip(addresses, [args.old, args.new, args.new], strict=True):
             hand_over(operator, folder, leader)
@@ -112,10 +142,11 @@ def main() -> None:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         wallet = Wallet(stack.enter_context(Node(args.old, "dev", "--chain-id", CHAIN_ID)))
         wallet.write_genesis(folder, equalTimestamps=True)
+        upgrade_sequencer(args, folder, Wallet(wallet.dev))
         addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
         load = Load(stack.enter_context(cluster(args.old, folder, addresses, "200ms")), wallet)
         with ThreadPoolExecutor(len(wallet.accounts)) as pool:
-            clients = [pool.submit(load.pay, account) for account in range(len(wallet.accounts))]
+            clients = [pool.submit(load.pay, account) for account in range(SPARE_ACCOUNT + 1, len(wallet.accounts))]
             try:
                 upgrade(args, folder, addresses, load)
             finally:

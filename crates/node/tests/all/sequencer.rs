@@ -236,6 +236,25 @@ fn blocks_that_overlap_take_each_transaction_once_and_drop_none() {
     }
 }
 
+/// No block can keep the time budget of a nanosecond, so each one ends after its first transaction.
+#[test]
+fn a_late_block_bounds_the_next_candidates_until_blocks_are_in_time() {
+    const BACKLOG: usize = 2000;
+    let pool = PoolLimits { per_sender: BACKLOG, ..PoolLimits::operator() };
+    let sequencer = start(1_000_000_000, SequencerConfig { pool, ..SequencerConfig::default() });
+    add(&sequencer, &Vec::from_iter((0..BACKLOG as u64).map(|nonce| signed(1, nonce, |_| {}))));
+    let counts = run(&sequencer, |builder| {
+        let before = builder.candidates().len();
+        builder.set_mining(Mining::Interval(Duration::from_nanos(2)));
+        let late = builder.mine().unwrap().block.transactions.len();
+        let bounded = builder.candidates().len();
+        builder.set_mining(Mining::Manual);
+        (0..2).for_each(|_| drop(builder.mine_with(&[]).unwrap()));
+        [before, late, bounded, builder.candidates().len()]
+    });
+    assert_eq!(counts, [BACKLOG, 1, 20_000_000_usize.div_ceil(21_000), BACKLOG - 1]);
+}
+
 /// If it were a candidate, automatic mining would try it again and again.
 #[test]
 fn a_transaction_above_the_next_gas_limit_waits() {
