@@ -28,11 +28,11 @@ use warpline_primitives::RecoveredBlock;
 
 pub use self::{
     index::{Index, LoggedBlock, last_choice},
-    loss::{Loss, MARKER},
+    loss::Loss,
     records::{Choice, ChoiceStatus, FinalBlocks},
 };
 use self::{
-    loss::Marker,
+    loss::{MARKER, Marker},
     records::{FileName, Form, Record},
 };
 use crate::{
@@ -74,7 +74,7 @@ impl BlockLog {
         folder: PathBuf,
         faults: Arc<Faults>,
     ) -> Result<(Self, Vec<Choice>), StorageError> {
-        let marker = Marker::beside(&folder);
+        let marker = Marker::of(&folder);
         let (mut index, choices) = Index::read(folder)?;
         let name = index.newest_file().unwrap_or_else(|| FileName::after(None));
         let folder = &index.folder;

@@ -97,7 +97,7 @@ pub enum StorageError {
     /// A log has lost blocks for which clients have receipts.
     #[error(
         "{}: the confirmed blocks {} to {last} are lost, because a file in consensus or warpline.db/blocks is damaged or missing. \
-         Fetch them from another node with --peer URL or --follow URL, or give them up with `warpline db rewind {head}`",
+         Fetch them from another node (--peer URL for a sequencer, otherwise --follow URL), or give them up with `warpline db rewind {head}`",
         .directory.display(), head + 1
     )]
     LostBlocks {

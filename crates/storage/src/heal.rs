@@ -83,7 +83,6 @@ impl Database {
             && let Some((mut log, choices)) = database.open_log(block_log::FOLDER)?
         {
             log.close(choices.last().copied())?;
-            Loss::dismiss(directory)?;
         }
         Ok(database)
     }

@@ -249,7 +249,9 @@ fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
 #[test]
 fn a_sequencer_whose_log_is_cut_or_gone_replaces_no_block() {
     let world = World::new();
-    for (name, lost) in [("cut", "blocks 3 to 3"), ("gone", "blocks 1 to 3")] {
+    for (name, lost) in
+        [("cut", "blocks 3 to 3"), ("gone", "blocks 1 to 3"), ("copy", "blocks 1 to 3")]
+    {
         let sequencer = world.start(name, "--mine auto");
         sequencer.pay(0);
         sequencer.pay(1);
@@ -259,7 +261,15 @@ fn a_sequencer_whose_log_is_cut_or_gone_replaces_no_block() {
         drop(sequencer);
         match name {
             "cut" => log.set_len(length).unwrap(),
-            _ => fs::remove_dir_all(world.path().join(name).join("consensus")).unwrap(),
+            "gone" => fs::remove_dir_all(world.path().join(name).join("consensus")).unwrap(),
+            _ => {
+                let whole = world.path().join("whole");
+                fs::rename(world.path().join(name), &whole).unwrap();
+                fs::create_dir(world.path().join(name)).unwrap();
+                for part in ["warpline.db", "warpline.redb"] {
+                    fs::rename(whole.join(part), world.path().join(name).join(part)).unwrap();
+                }
+            }
         }
         for command in ["db backup backup", "node --mine auto", "node --mine auto"] {
             world.refuses(&format!("{command} --datadir {name}"), &format!("{lost} are lost"));

@@ -1,8 +1,9 @@
 //! Notices that the block log of a killed node is gone, or lacks its end. The database alone looks complete, although
 //! it is behind.
 //!
-//! While the log has choices that the database may lack, a *marker* beside its folder says where the last confirmed one
-//! ends. The marker needs no fsync, because an older one raises no false alarm.
+//! While the log has choices that the database may lack, a *marker* says where the last confirmed one ends. It lies in
+//! the database's folder, so a copy of that folder alone has it too. It needs no fsync, because an older one raises no
+//! false alarm.
 //!
 //! ```text
 //! marker   a frame: the sequence number of the file ++ the end of the record ++ the number of the head, or 0
@@ -23,10 +24,10 @@ use super::{
 };
 use crate::StorageError;
 
-/// The name of the [marker](Loss) in a data directory.
-pub const MARKER: &str = "consensus.needed";
+/// The path of the marker in a data directory.
+pub(super) const MARKER: &str = "warpline.db/consensus.needed";
 
-/// The confirmed choices that a block log lacks, according to the marker beside its folder.
+/// The confirmed choices that a block log lacks, according to the marker in its database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     /// The chain had this head.
@@ -42,8 +43,9 @@ pub(super) struct Marker {
 }
 
 impl Marker {
-    pub(super) fn beside(folder: &Path) -> Self {
-        Self { path: folder.with_extension("needed"), file: None }
+    /// The marker of the log in `folder`. Only the log in [`FOLDER`] confirms choices, and writes it.
+    pub(super) fn of(folder: &Path) -> Self {
+        Self { path: folder.with_file_name(MARKER), file: None }
     }
 
     /// Notes that `choice`, whose record ends at `place`, is on the disk.
@@ -98,6 +100,6 @@ impl Loss {
     /// # Errors
     /// Fails if the marker cannot be removed.
     pub fn dismiss(directory: &Path) -> Result<(), StorageError> {
-        Marker::beside(&directory.join(FOLDER)).remove()
+        Marker::of(&directory.join(FOLDER)).remove()
     }
 }

@@ -20,6 +20,7 @@ fn choice(block: &RecoveredBlock) -> Choice {
 }
 
 fn write(folder: &Path, blocks: &[RecoveredBlock]) -> BlockLog {
+    fs::create_dir_all(folder.join(crate::Database::FOLDER_NAME)).unwrap();
     let mut log = open(folder.join(FOLDER)).unwrap();
     for block in blocks {
         log.add(block).unwrap();

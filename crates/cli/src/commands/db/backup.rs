@@ -110,8 +110,7 @@ fn write_backup(
     // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
     for name in file_names(source)? {
         let is_log_file = name.starts_with("blocks-") || name.starts_with(CONSENSUS);
-        // With the marker, the check of the copy notices a log that lacks its end.
-        let is_block_log = is_log_file && name.ends_with(".log") || name == block_log::MARKER;
+        let is_block_log = is_log_file && name.ends_with(".log");
         let is_left_block =
             name.starts_with(LEFT) && (name.ends_with(".rlp") || name.ends_with(".log"));
         if name == TREASURY_HISTORY || is_left_block || (is_block_log && needs_log) {

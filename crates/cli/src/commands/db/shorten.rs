@@ -98,9 +98,13 @@ pub(super) fn rewind(args: &RewindArgs) -> anyhow::Result<u8> {
     ensure!(last < end, "no block would be removed: the head is block {head}");
     let count =
         |number| anyhow::Ok(view.reader(number)?.map_or(0, |it| it.transaction_count() as u64));
-    let transactions =
-        counted((last + 1..=head).map(count).sum::<anyhow::Result<u64>>()?, "readable transaction");
-    let blocks = format!("blocks {} to {end} with {transactions}", last + 1);
+    let transactions = (last + 1..=head).map(count).sum::<anyhow::Result<u64>>()?;
+    let transactions = counted(transactions, "readable transaction");
+    let blocks = if last < head {
+        format!("blocks {} to {end} with {transactions}", last + 1)
+    } else {
+        format!("the lost blocks {} to {end}", last + 1)
+    };
     ensure!(
         args.yes,
         "this would remove {blocks}, and their receipts would become false: add --yes"
