@@ -97,6 +97,13 @@ impl LagMonitor {
         }
         lag.report_lag(format_args!("cannot follow the upstream node: {error}"));
     }
+
+    /// Ends readiness at once, because the follower will never get the upstream node's next block.
+    pub(crate) fn stopped(&self, error: &impl Display) {
+        self.failed(error, true);
+        let reason = format_args!("cannot follow the upstream node: {error}");
+        self.reader.health().raise(Concern::Upstream, reason);
+    }
 }
 
 impl Lag {

@@ -221,6 +221,11 @@ impl ChainSource {
         if old_config == new_config {
             return Ok(Adopted::Same);
         }
+        // The newest blocks of a killed node are only in its log, and are valid only under the stored rules.
+        if database.path().parent().is_some_and(Database::has_log) {
+            Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
+        }
+        let view = database.view()?;
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
         let blocks = ChainView::new(Arc::clone(&view), None);

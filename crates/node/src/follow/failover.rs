@@ -47,6 +47,7 @@ impl Peers {
                 }
                 lag.imported();
             }
+            Err(error @ FollowError::Rules(_)) => lag.stopped(error),
             Err(error) => lag.failed(error, error.is_rejection()),
         }
         imported

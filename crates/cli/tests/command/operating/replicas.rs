@@ -82,8 +82,6 @@ fn a_node_that_has_missed_a_fork_names_the_block_to_rewind_to() {
     thread::sleep(std::time::Duration::from_secs(2));
     sequencer.pay(1);
     drop(sequencer);
-    // This start moves the blocks from the log into the database.
-    drop(world.start("primary", ""));
     world.set_config("baseFeeSchedule", json!({fork_time.to_string(): {"floor": 1}}));
     world.refuses("init genesis.json --datadir primary", "`warpline db rewind 1`");
     run(world.path(), "db rewind 1 --yes --datadir primary").success();
