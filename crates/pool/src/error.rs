@@ -73,6 +73,16 @@ pub enum PoolError {
         /// The highest tip that the transaction pays, in wei.
         found: u128,
     },
+    /// The fee cap is below the lowest base fee of the chain.
+    #[error(
+        "transaction underpriced: max fee per gas {fee_cap}, but the base fee is never below {floor}"
+    )]
+    BelowFloor {
+        /// The lowest base fee, in wei per gas.
+        floor: u64,
+        /// The transaction's fee cap, in wei per gas.
+        fee_cap: u128,
+    },
     /// The pool is full of transactions that pay more.
     #[error("txpool is full")]
     Full,

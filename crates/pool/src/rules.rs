@@ -72,6 +72,12 @@ impl Rules {
             return Err(CallRule::Other(reason.into()).into());
         }
         self.spec.validate_transaction(transaction, self.number, self.timestamp)?;
+        // No block could take it, and it would hold up the sender's later transactions.
+        let floor = self.spec.base_fee_rules_at(self.timestamp).floor;
+        let fee_cap = transaction.max_fee_per_gas();
+        if fee_cap < floor.into() {
+            return Err(PoolError::BelowFloor { floor, fee_cap });
+        }
         Ok(self.transactions.check(transaction)?)
     }
 

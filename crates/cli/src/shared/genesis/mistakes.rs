@@ -89,6 +89,9 @@ pub(crate) fn refuse(mistakes: &[String]) -> anyhow::Result<()> {
 /// The mistake that `warning` means; `None` if the file may be right.
 pub(crate) fn of_warning(warning: &GenesisWarning) -> Option<String> {
     match warning {
+        GenesisWarning::Unknown(path) if path.as_str() == "baseFeeSchedule" => {
+            Some(format!("{path} would have no effect here: move it into `config`"))
+        }
         GenesisWarning::Unknown(path) if !is_harmless(path.as_str()) => Some(format!(
             "{path} is unknown, and would have no effect: correct its spelling, or remove it"
         )),
@@ -128,6 +131,14 @@ fn of_value(path: &str, value: &RawValue) -> Option<String> {
     }
     if name == "coinbase" || name.ends_with("address") {
         return wrong_checksum(path, decoded()?.as_str()?);
+    }
+    if name == "config.basefeeschedule" {
+        return decoded()?.as_object()?.iter().find_map(|(time, entry)| {
+            let mut members = entry.as_object()?.iter();
+            let (name, address) =
+                members.find(|(name, _)| name.eq_ignore_ascii_case("recipient"))?;
+            wrong_checksum(&format!("{path}.{time}.{name}"), address.as_str()?)
+        });
     }
     if name != "timestamp" && !name.ends_with("time") {
         return None;

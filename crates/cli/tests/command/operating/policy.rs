@@ -36,9 +36,22 @@ fn the_recipient_gets_each_base_fee_which_stays_above_the_floor() {
         let balance = result(&node.node, "eth_getBalance", &json!([treasury, "0x3"]));
         assert_eq!(number(&balance), 3 * 21_000 * FLOOR);
     }
+    let call =
+        Call { to: TxKind::Call(treasury), value: U256::ZERO, input: [].into(), gas_limit: 21_000 };
+    let cheap = Terms { max_fee: u128::from(FLOOR) - 1, ..TERMS }.sign(&payer(), 3, call);
+    let refusal = sequencer.node.call("eth_sendRawTransaction", &json!([cheap.raw])).to_string();
+    assert!(refusal.contains(&format!("never below {FLOOR}")), "{refusal}");
     sequencer.await_metric(&format!("warpline_base_fee_wei {FLOOR}\n"));
     sequencer.await_metric("warpline_txpool_inclusion_seconds_count 3\n");
     follower.await_metric("warpline_sync_lag_blocks 0\n");
+}
+
+#[test]
+fn a_mistyped_recipient_gets_no_chain() {
+    let world = World::new();
+    let mistyped = "0x70997970C51812dc3A010C7d01b50e0d17dc79C9";
+    world.set_config("baseFeeSchedule", json!({"0": {"recipient": mistyped}}));
+    world.refuses("init genesis.json --datadir primary", "config.baseFeeSchedule.0.recipient");
 }
 
 #[test]
