@@ -111,6 +111,7 @@ fn pays_a_friend(visit: &Visit) -> U256 {
     for (to, amount, cause) in [
         (format!("ethereum:{friend}@1"), "5", "is for the chain 1,"),
         (friend.to_string(), "12.345", "can mean two amounts"),
+        (visit.demo.text("/euros/pool").to_owned(), "5", "a payment to it would be lost"),
         (friend.to_string(), "1 BTC", "and you have"),
     ] {
         visit.pay(&to, amount);
@@ -134,6 +135,14 @@ fn pays_a_friend(visit: &Visit) -> U256 {
 }
 
 fn pays_the_shop(visit: &Visit) -> U256 {
+    for (status, refusal) in [("Settled", "is paid already"), ("Invalid", "is closed")] {
+        let link = visit.sample("/invoice", 1_234, "link");
+        visit.pay(&link, "");
+        visit.shows("Pay now");
+        visit.mark(&link, status);
+        visit.choose("Pay now");
+        visit.shows(refusal);
+    }
     let link = visit.sample("/invoice", 4_321, "link");
     visit.pay(&link, "");
     let fee = confirm(visit, "Pay now", "−4,321 sat");

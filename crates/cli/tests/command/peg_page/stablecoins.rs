@@ -19,6 +19,12 @@ fn a_visitor_pays_with_euros_in_public_and_in_private() {
     let own = Key::new(B256::with_last_byte(6)).address;
     visit.choose("Test account 3");
     visit.choose("Test euro");
+    for (contract, advice) in [("pool", "use Private"), ("token", "their own account")] {
+        visit.enter("Amount", "1");
+        visit.enter("To", visit.demo.text(&format!("/euros/{contract}")));
+        visit.browser.press(Browser::ENTER);
+        visit.shows(advice);
+    }
     visit.send(&own.to_string(), "Amount", "400");
     visit.shows("−400.00 EUR");
     keeps_the_gas_to_repay(&visit);
@@ -115,6 +121,14 @@ fn pays_without_coins(visit: &Visit, own: Address) {
     visit.go("account");
     visit.choose("Wallet of ethers");
     visit.shows("387.50 EUR");
+    let cancelled = visit.invoice("1.00");
+    visit.pay(&cancelled, "");
+    visit.shows("Latest movements");
+    visit.choose("Review");
+    visit.shows("Pay now");
+    visit.mark(&cancelled, "Invalid");
+    visit.choose("Pay now");
+    visit.shows("This invoice is closed");
     let link = visit.invoice("7.50");
     visit.pay(&link, "");
     visit.shows("Latest movements");

@@ -160,6 +160,15 @@ impl Visit {
         bitcoin::Amount::from_btc(found["total_amount"].as_f64().unwrap()).unwrap().to_sat()
     }
 
+    /// Lets the shop set the status of the invoice at `link`.
+    pub(super) fn mark(&self, link: &str, status: &str) {
+        let key = Header::new("authorization", &format!("token {}", self.demo.text("/shop/key")));
+        let path = format!("/stores/till/invoices/{}/status", link.rsplit('/').next().unwrap());
+        let body = json!({ "status": status }).to_string();
+        let request = Request::post(self.demo.text("/shop/api"), body).path(&path).header(key);
+        assert_eq!(json_of(&request)["status"], status);
+    }
+
     /// Waits until the shop has settled the invoice at `link`, and returns the wei that it has recorded.
     pub(super) fn paid_to_shop(&self, link: &str) -> U256 {
         let ask = |end: &str| {

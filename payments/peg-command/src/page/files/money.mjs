@@ -4,7 +4,7 @@ import { card, copyable, factList, form, h, heading, notice, setChildren } from 
 import { amountField, textField } from "./fields.mjs";
 import { duplicateWarning, movementRows, readMovements, startPolling } from "./movements.mjs";
 import { testRecipients } from "./pay.mjs";
-import { checkExpiry, invoiceFacts, readReceiver } from "./receivers.mjs";
+import { checkInvoice, invoiceFacts, readReceiver } from "./receivers.mjs";
 import { review } from "./review.mjs";
 import { encode, fetchJson } from "./server.mjs";
 import { refresh } from "./state.mjs";
@@ -78,10 +78,11 @@ async function pay(root, session, token, receiver) {
   if (!sponsor) {
     const steps = [{ name: "Pay", to: token.address, data: encode("transfer(address,uint256)", account, value) }];
     const texts = { title: "Review the payment", amount, action: "Pay now", facts: invoiceFacts(receiver), notes };
-    const before = async () => checkExpiry(receiver);
+    const before = () => checkInvoice(receiver);
     return review(root, session, { ...texts, steps, label: { name, text }, isSpending: true, before, next });
   }
   const confirm = async () => {
+    await checkInvoice(receiver);
     const [from, { url, valid_before, nonce }] = [session.account, sponsor];
     const message = { from, to: account, value: String(value), validAfter: 0, validBefore: valid_before, nonce };
     await fetchJson(

@@ -3,7 +3,7 @@
 import { fromSat, sat, wholeSat } from "./amounts.mjs";
 import { card, copyable, date, form, h, heading, notice, secondaryButton, setChildren, testnetPanel } from "./dom.mjs";
 import { amountField, textField } from "./fields.mjs";
-import { checkExpiry, invoiceFacts, invoiceUrl, readInvoice, readRequest } from "./receivers.mjs";
+import { checkInvoice, checkReceiver, invoiceFacts, invoiceUrl, readInvoice, readRequest } from "./receivers.mjs";
 import { review, spendable } from "./review.mjs";
 import { fetchJson, settings } from "./server.mjs";
 import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
@@ -11,7 +11,7 @@ import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
 /**
  * @typedef {import("./state.mjs").Session} Session
  *
- * @typedef {object} Destination The payee as the operator has parsed it, with the details of a shop's invoice.
+ * @typedef {object} Payee The payee as the operator has parsed it.
  * @property {"account" | "lightning" | "bitcoin" | "shop"} kind
  * @property {string} account
  * @property {string | null} value
@@ -19,9 +19,8 @@ import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
  * @property {string} bolt11
  * @property {string} hash
  * @property {number} amount_msat
- * @property {string} [name] The shop's name.
- * @property {string} [site] The shop's host, which the shop cannot choose freely.
- * @property {number} [expires_at]
+ *
+ * @typedef {Payee & import("./receivers.mjs").Shop} Destination A payee, with the details of a shop's invoice.
  */
 
 /**
@@ -118,7 +117,8 @@ async function readDestination(session, text) {
   for (const paymentMethod of [coins, settings.has_hub && lightning].filter(Boolean)) {
     const found = await fetchJson("wallet/destination", { text: paymentMethod }).catch(() => undefined);
     if (!["account", "lightning"].includes(found?.kind)) continue;
-    return affordable && session.balance <= requestedWei(found) ? viewOf(affordable) : { ...found, ...shop };
+    if (affordable && session.balance <= requestedWei(found)) return viewOf(affordable);
+    return { ...found, ...shop, offer: paymentMethod };
   }
   if (requests.length > 0) return viewOf(affordable ?? requests[0]);
   throw new Error("The shop offers no payment method for this invoice on this chain. It may have expired.");
@@ -131,7 +131,7 @@ const requestedWei = ({ kind, amount_msat, value }) =>
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
 async function payAccount(root, session, destination, value) {
   const { account, name, text } = destination;
-  if (account.toLowerCase() === session.account.toLowerCase()) throw new Error("This is your own account.");
+  await checkReceiver(account, session.account);
   const duplicate = session.entries.find(
     (it) => it.other === account && BigInt(it.change) === -value && Date.now() / 1000 - it.time < DUPLICATE_WINDOW_S,
   );
@@ -147,7 +147,7 @@ async function payAccount(root, session, destination, value) {
     ],
     steps: [{ name: "Pay", to: account, value }],
     label: { name, text },
-    before: async () => checkExpiry(destination),
+    before: () => checkInvoice(destination),
   });
 }
 
@@ -180,7 +180,7 @@ async function payLightning(root, session, destination, value) {
     spareGas: REFUND_GAS,
     label: { name, text, value: String(value) },
     before: async () => {
-      checkExpiry(destination);
+      await checkInvoice(destination);
       await order();
       session.saveSwap(swap);
     },

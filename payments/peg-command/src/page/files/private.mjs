@@ -5,7 +5,7 @@ import { amountField, textField } from "./fields.mjs";
 import { duplicateWarning, movementRows, readMovements, startPolling } from "./movements.mjs";
 import { testRecipients } from "./pay.mjs";
 import { openProver } from "./prover.mjs";
-import { checkExpiry, invoiceFacts, readReceiver } from "./receivers.mjs";
+import { checkInvoice, invoiceFacts, readReceiver } from "./receivers.mjs";
 import { callView, encode, fetchJson, rpc, settings, words } from "./server.mjs";
 import { reviewCalls, sponsorForm } from "./sponsor.mjs";
 import { formatTokenExact, tokenOf } from "./tokens.mjs";
@@ -272,7 +272,7 @@ function payForm(root, wallet, text) {
           prover("pay", [key, auditor, ...holding], value),
         ),
       ),
-      before: async () => checkExpiry(receiver),
+      before: () => checkInvoice(receiver),
     });
   };
   const fields = form("Review", submit, to.element, amount.element);

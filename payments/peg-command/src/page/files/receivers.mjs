@@ -2,6 +2,7 @@
 
 import { h } from "./dom.mjs";
 import { fetchJson, settings } from "./server.mjs";
+import { readOfferedTokens } from "./tokens.mjs";
 
 /**
  * @typedef {object} Shop
@@ -9,8 +10,10 @@ import { fetchJson, settings } from "./server.mjs";
  * @property {string} [site] The shop's host, which the shop cannot choose freely.
  * @property {string | null} [text]
  * @property {number} [expires_at]
+ * @property {string} [url] Where the shop serves the invoice.
+ * @property {string} [offer] The invoice's link or Lightning invoice that the user pays.
  *
- * @typedef {{ contract: string, account: string, tag: string, value: bigint }} TokenRequest With a value of 0, the payer chooses.
+ * @typedef {{ contract: string, account: string, tag: string, value: bigint, offer?: string }} TokenRequest With a value of 0, the payer chooses.
  * @typedef {{ url: string, valid_before: number, nonce: string }} Sponsor The terms of a gasless transfer (EIP-3009) that the shop relays.
  */
 
@@ -35,6 +38,7 @@ export async function readInvoice(url) {
     site: new URL(url).host,
     text: description && String(description),
     expires_at,
+    url,
   };
   return { shop, coins, lightning, signed, requests: issued.map(readRequest).filter(Boolean) };
 }
@@ -63,6 +67,7 @@ export function readRequest(text) {
     account: address,
     tag: bytes32,
     value: BigInt(whole + fraction + "0".repeat(zeros)),
+    offer: text,
   };
 }
 
@@ -83,7 +88,7 @@ export async function readReceiver(text, contract, amount, sender) {
     if (kind === "account" && !value) request = { contract, account, tag: "0x0", value: 0n };
   }
   if (request?.contract !== contract) throw new Error("This request asks for other money, or for another chain.");
-  if (request.account.toLowerCase() === sender.toLowerCase()) throw new Error("This is your own account.");
+  await checkReceiver(request.account, sender);
   const value = request.value > 0n && amount.isEmpty() ? request.value : amount.read();
   if (request.value > 0n && value !== request.value) throw new Error("The request names its amount. Leave it empty.");
   const terms = invoice?.signed.find((it) => it.token === contract);
@@ -99,7 +104,38 @@ export const invoiceFacts = ({ name, site, text }) => [
   text && ["For", text],
 ];
 
-/** @param {Shop} shop */
-export function checkExpiry({ expires_at = Infinity }) {
+/**
+ * Refuses the user's own account, and the contracts that the page knows. None of them credits a plain transfer to its
+ * sender, so the money would be lost.
+ * @param {string} receiver
+ * @param {string} sender
+ */
+export async function checkReceiver(receiver, sender) {
+  /** @param {string | null} account */
+  const isReceiver = (account) => account?.toLowerCase() === receiver.toLowerCase();
+  if (isReceiver(sender)) throw new Error("This is your own account.");
+  const tokens = await readOfferedTokens();
+  /** @type {[string | null, string][]} */
+  const contracts = [
+    [settings.peg, "To get bitcoin, use Withdraw."],
+    [settings.swap, "To pay by Lightning, paste the Lightning invoice."],
+    [settings.market, "To borrow or to repay, use Borrow."],
+    [settings.pool, "To make money private, use Private."],
+  ];
+  for (const token of tokens) contracts.push([token.address, "Ask the receiver for their own account."]);
+  const advice = contracts.find(([contract]) => isReceiver(contract))?.[1];
+  if (advice) throw new Error(`This address is a contract, and a payment to it would be lost. ${advice}`);
+}
+
+/**
+ * Asks the shop again, just before the wallet signs. While the review was open, somebody else may have paid the invoice
+ * or a part of it, or the shop may have cancelled it.
+ * @param {Shop} shop
+ */
+export async function checkInvoice({ url, offer, expires_at = Infinity }) {
   if (Date.now() / 1000 >= expires_at) throw new Error("The invoice has expired. Ask for a new one.");
+  if (!url) return;
+  const { coins, lightning, requests } = await readInvoice(url);
+  const offers = [coins, lightning, ...requests.map((it) => it.offer)];
+  if (!offers.includes(offer)) throw new Error("The invoice has changed. Go back, and review it again.");
 }

@@ -35,7 +35,7 @@ import { request, switchChain } from "./wallets.mjs";
  * @property {boolean} [isSpending] Whether it must leave a borrower the gas to repay, although it sends no coins.
  * @property {GasBudget} [spareGas] The gas that must remain to undo the plan.
  * @property {{ name?: string, text?: string | null, value?: string }} [label] What the history says about it.
- * @property {() => Promise<unknown>} [before] Runs before the wallet is asked.
+ * @property {() => Promise<unknown>} [before] Runs before the wallet is asked for each step.
  * @property {() => Promise<unknown>} [after] Runs when the last transaction is sent.
  * @property {string} [next] The view that follows the last block, in place of the transaction's progress.
  */
@@ -163,8 +163,8 @@ export async function review(root, session, plan) {
   const confirm = async () => {
     if (isClosed) throw new Error("This review is over. Look at your activity before you try again.");
     try {
-      await plan.before?.();
       for (const step of plan.steps.slice(sent)) {
+        await plan.before?.();
         show(sent, wallet.isTest ? "Signing…" : "Confirm this in your wallet.");
         const hash = await send(step);
         if (plan.label) saveLocal(`label ${hash}`, plan.label);

@@ -83,8 +83,8 @@ export async function reviewCalls(root, session, plan) {
   const [firstNonce, progress] = [await readNonce(), h("div", { role: "status" })];
   let sent = 0;
   const confirm = async () => {
-    await plan.before?.();
     for (const step of plan.steps.slice(sent)) {
+      await plan.before?.();
       const nonce = firstNonce + BigInt(sent);
       if ((await readNonce()) !== nonce)
         throw new Error("A call of yours has arrived since this review. Go back, and look at your movements.");

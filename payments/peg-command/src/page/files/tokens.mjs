@@ -56,22 +56,27 @@ export async function tokenOf(contract, getter) {
   return readToken(address(word));
 }
 
-/**
- * The account's final balance in each token that the operator names.
- * @param {string} account
- * @returns {Promise<Holding[]>}
- */
-export async function readHoldings(account) {
+/** The tokens that the operator names, with those of its market and its pool. */
+export async function readOfferedTokens() {
   const { tokens, market, pool } = settings;
   offeredTokens ??= await Promise.all([
     ...tokens.map(readToken),
     ...(market ? [tokenOf(market, "cash()")] : []),
     ...(pool ? [tokenOf(pool, "token()")] : []),
   ]);
+  return [...new Map(offeredTokens.map((it) => [it.address, it])).values()];
+}
+
+/**
+ * The account's final balance in each token that the operator names.
+ * @param {string} account
+ * @returns {Promise<Holding[]>}
+ */
+export async function readHoldings(account) {
   const data = encode("balanceOf(address)", account);
-  const distinct = [...new Map(offeredTokens.map((it) => [it.address, it])).values()];
+  const tokens = await readOfferedTokens();
   return Promise.all(
-    distinct.map(async (it) => ({
+    tokens.map(async (it) => ({
       ...it,
       balance: BigInt(await rpc("eth_call", { to: it.address, data }, settings.block_tag)),
     })),
