@@ -64,6 +64,8 @@ pub enum Problem {
     Rejected,
     #[error("This invoice belongs to the shop itself.")]
     OwnInvoice,
+    #[error("This address belongs to the shop itself. Use one from your own wallet.")]
+    OwnAddress,
     #[error("Say how much to send.")]
     NoAmount,
     #[error("This is more than all bitcoin.")]

@@ -34,12 +34,12 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use warpline_money::{Currency, Decision, Msat, Price, Rate, Summary, Unit};
+use warpline_money::{Currency, Decision, Msat, Price, Rate, Status, Summary, Unit};
 
 use self::preferences::Preferences;
 use crate::{
-    AuditError, Clock, CreateError, InvoiceId, Lightning, MarketRate, Rates, RatesError, Record,
-    Seal, http,
+    AuditError, CashierError, Clock, CreateError, InvoiceId, Lightning, MarketRate, Rates,
+    RatesError, Record, Seal, http,
     ledger::{
         Ledger, Now, audit, expiries, idempotency, index, journal, record, remittances, responses,
         settings::height_in, transfers, uncertain, webhooks,
@@ -68,6 +68,7 @@ const RETENTION_S: u64 = 30 * 24 * 3_600;
 const _: () = assert!(RETENTION_S >= idempotency::KEY_TTL_S);
 /// The maximum number of invoices that expire in one transaction.
 const MAX_WAKEUPS: usize = 1_000;
+const IS_REFUNDED: &str = "refunds take all the money of this invoice. Cancel a refund that has not left, or make a new invoice";
 
 /// A merchant's payment server: it makes invoices, watches for their payments, and sends transfers. Cheap to clone.
 #[derive(Clone)]
@@ -347,13 +348,13 @@ impl Shop {
     /// there is no such invoice.
     ///
     /// # Errors
-    /// Fails if the database fails.
+    /// Fails if the invoice would become settled although all its money is refunded.
     pub async fn decide(
         &self,
         id: InvoiceId,
         decision: Decision,
         by: String,
-    ) -> Result<Option<Record>, StoreError> {
+    ) -> Result<Option<Record>, CashierError> {
         self.decide_as(id, decision, by, false).await
     }
 
@@ -364,7 +365,7 @@ impl Shop {
         decision: Decision,
         by: String,
         is_owner: bool,
-    ) -> Result<Option<Record>, StoreError> {
+    ) -> Result<Option<Record>, CashierError> {
         let decide = move |transaction: &WriteTransaction, now: Now| {
             let decide = |record: &mut Record| {
                 record.invoice.decision = Some(decision);
@@ -379,13 +380,21 @@ impl Shop {
                     && (is_acceptance || record.assigned.is_whole_price);
             };
             uncertain::on_invoice_marked(transaction, id, decision, now, &by)?;
+            // The web shop would deliver to a customer who has the money back.
+            let is_refunded_sale = decision == Decision::Settled
+                && record::get_in(transaction, id)?.is_some_and(|it| {
+                    it.is_refunded() && it.summary(now).status != Status::Settled
+                });
+            if is_refunded_sale {
+                return Ok(Err(CashierError::WrongState(IS_REFUNDED)));
+            }
             let decided = record::update(transaction, id, now, decide)?;
             if let Some(record) = &decided {
                 audit::decided(transaction, now.time, record, decision, &by)?;
             }
-            Ok(decided)
+            Ok(Ok(decided))
         };
-        let decided = self.ledger().write(decide).await?;
+        let decided = self.ledger().write(decide).await??;
         self.ledger().invoices_changed(&[id]);
         Ok(decided)
     }

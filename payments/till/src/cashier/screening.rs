@@ -20,6 +20,9 @@ use crate::{
     store::StoreError,
 };
 
+const IS_SEEN: &str =
+    "the receiver has got a matching transaction. Check your wallet, and mark the payout as paid";
+
 impl Cashier {
     /// Asks the policy about a transfer in the state [`Named`](TransferState::Named). Without a
     /// policy, all money can leave. Returns the transfer; `None` if it has changed meanwhile.
@@ -153,6 +156,10 @@ impl Cashier {
             return Ok(cancelled);
         }
         let cancel = move |transaction: &WriteTransaction| {
+            // A cancelled refund frees the invoice's money, which the shop would then refund a second time.
+            if TransferOptions::of(transaction, id)?.seen_in.is_some() {
+                return Ok(Err(CashierError::WrongState(IS_SEEN)));
+            }
             if let Some(rejection) = bank::rejection(transaction, id, is_refused)? {
                 return Ok(Err(CashierError::WrongState(rejection)));
             }

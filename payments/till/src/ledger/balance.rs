@@ -49,6 +49,11 @@ impl Record {
             .sum()
     }
 
+    /// Whether refunds take all the money that has arrived.
+    pub(crate) fn is_refunded(&self) -> bool {
+        self.assigned.refunded > Msat::ZERO && self.assigned.refunded >= self.total_received()
+    }
+
     /// Takes all money that is not refunded as the price.
     pub(crate) fn accept(&mut self) {
         self.assigned.accepted = self.total_received().minus(self.assigned.refunded);

@@ -17,7 +17,7 @@ mod visit;
 use alloy_primitives::{B256, U256};
 use warpline_coin::{Accounts, Addresses, Block, ChainNode, ChainNodeError};
 
-pub(crate) use self::accounts::{WATCHED, watch_account};
+pub(crate) use self::accounts::{WATCHED, is_invoice_account, watch_account};
 use self::{
     accounts::{Key, Pages, Watched},
     visit::{Sweeps, Visit},

@@ -3,17 +3,19 @@
 use bitcoin::{Address, address::NetworkUnchecked, hashes::sha256};
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use warpline_money::{Msat, TransferState, TransferStep};
+use tokio::task::spawn_blocking;
+use warpline_money::{Msat, Rail, TransferState, TransferStep};
 
 use super::MIN_OUTPUT;
 use crate::{
     Background, InvoiceId, Outcome, Payee, Problem, RefundKey, Shop, Transfer, TransferId,
     destination::{self, Destination, Payable, UNREADABLE},
     ledger::{
-        PullTerms, TransferOptions,
+        PullTerms, TransferOptions, record,
         transfers::{self, pulls},
     },
     options::Method,
+    receive::coins,
     store::StoreError,
 };
 
@@ -104,7 +106,12 @@ impl Shop {
         to: &str,
         receiver: Map<String, Value>,
     ) -> Result<bool, StoreError> {
-        let Some(Transfer { id, .. }) = self.refund(key)? else { return Ok(false) };
+        let Some(Transfer { id, state, .. }) = self.refund(key)? else { return Ok(false) };
+        if !matches!(state, TransferState::Open { .. }) {
+            return Ok(false);
+        }
+        // The owner would pay the shop, and the customer would read that the money was sent.
+        let is_own = self.owns(destination::destination(to, false)).await?;
         let (text, has_lightning, now) = (to.to_owned(), self.pays_by_lightning(), self.now().time);
         let payable = Payable {
             network: self.config().network,
@@ -118,7 +125,10 @@ impl Shop {
             pulls::close(transaction, id, now)?;
             let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(false) };
             let options = TransferOptions::of(transaction, id)?;
-            let chosen = choose(&text, has_lightning, payable, &options);
+            let chosen = choose(&text, has_lightning, payable, &options).and_then(|to| {
+                let is_to_shop = is_own && destination::rail(&to) != Rail::Lightning;
+                if is_to_shop { Err(Problem::OwnAddress) } else { Ok(to) }
+            });
             let (to, problem) = match chosen.and_then(|to| check(to, &transfer, &options.pull, now))
             {
                 Ok(to) => (to, None),
@@ -151,6 +161,24 @@ impl Shop {
         let is_named = self.store().write(named).await?;
         self.ledger().transfer_changed(id);
         Ok(is_named)
+    }
+
+    /// Whether `to` is the address or the account of an invoice, or an account in which the shop keeps money.
+    async fn owns(&self, to: String) -> Result<bool, StoreError> {
+        if let Ok(address) = to.parse::<Address<NetworkUnchecked>>() {
+            let script = address.assume_checked().script_pubkey();
+            let scripts = self.store().read()?.open_table(record::SCRIPTS)?;
+            return Ok(record::by_script(&scripts, &script)?.is_some());
+        }
+        let Ok(account) = to.parse::<alloy_primitives::Address>() else { return Ok(false) };
+        let config = self.config();
+        let is_first = config.coins.as_ref().is_some_and(|it| it.account(0).address == account);
+        if is_first || config.issued.iter().any(|it| it.receiver == account) {
+            return Ok(true);
+        }
+        let store = self.store().clone();
+        let search = spawn_blocking(move || coins::is_invoice_account(&store, account));
+        search.await.expect("reading a table does not panic")
     }
 }
 

@@ -70,8 +70,10 @@ impl Order {
             }
             11 => {
                 let decision = [Decision::Settled, Decision::Invalid][random.random_range(0..2)];
-                world.shop.decide(id, decision, "test".to_owned()).await.unwrap();
-                self.accepted = (decision == Decision::Settled).then(|| self.kept());
+                match world.shop.decide(id, decision, "test".to_owned()).await {
+                    Ok(_) => self.accepted = (decision == Decision::Settled).then(|| self.kept()),
+                    Err(error) => assert!(self.kept() == 0 && !self.refunds.is_empty(), "{error}"),
+                }
             }
             _ => {}
         }

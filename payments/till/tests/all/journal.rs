@@ -245,14 +245,21 @@ async fn the_owner_reopens_what_a_clock_in_the_future_has_closed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_journal_needs_a_rate_for_entries_that_get_no_valuation() {
+async fn a_table_in_one_currency_needs_a_rate_for_entries_that_get_no_valuation() {
     let mut world = World::simulated().await;
     world.reopen(|_| {}, |config| config.currency = "sat".parse().unwrap()).await;
     world.paid_invoice(5_000).await;
     world.reopen(|_| {}, |config| config.currency = "EUR".parse().unwrap()).await;
-    for query in ["journal", "journal&currency=USD&rate=1", "endDay=", "endDay=2096-10-02T10:00"] {
+    for query in [
+        "journal",
+        "currency=EUR",
+        "journal&currency=USD&rate=1",
+        "endDay=",
+        "endDay=2096-10-02T10:00",
+    ] {
         let path = format!("/stores/till/books.csv?{query}");
         assert_eq!(world.call("GET", &path, Value::Null).await.0, 422, "{query}");
     }
     assert_eq!(rows(&world.export("csv?journal&rate=60000").await)[0]["value"], "3.00");
+    assert_eq!(rows(&world.export("csv?currency=EUR&rate=60000").await)[0]["value"], "3.00");
 }

@@ -363,6 +363,34 @@ async fn an_invoice_that_can_still_be_paid_is_not_refunded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refund_goes_to_no_address_of_the_shop() {
+    let mut world = World::new().await;
+    let addresses = Accounts::new(&[7; 64]).addresses();
+    let first_account = addresses.get(0);
+    let coins = CoinPayout { addresses, chain_id: 1 };
+    world.reopen(|_| {}, |config| config.coins = Some(coins)).await;
+    let invoice = world.invoice("100", "EUR").await;
+    world.pay(invoice, 200_000);
+    world.bitcoin.mine(1);
+    world.until_status(invoice, "Settled").await;
+    let record = world.record(invoice);
+    let address = record.address.unwrap().assume_checked();
+    let refund = key(&world.refund(invoice, json!({})).await.1);
+    let path = format!("/refund/{refund}");
+    for to in [
+        address.to_string(),
+        format!("BITCOIN:{address:#}"),
+        record.account.unwrap().address.to_string(),
+        first_account.to_string(),
+    ] {
+        let page = world.post(&path, &format!("to={to}")).await.1;
+        assert!(page.contains("This address belongs to the shop itself"), "{to}: {page}");
+    }
+    world.post(&path, &format!("to={ADDRESS}")).await;
+    world.until_page(refund, "The shop will send the money to this address.").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_merchant_returns_coins_by_hand() {
     let mut world = World::new().await;
     let coins = CoinPayout { addresses: Accounts::new(&[7; 64]).addresses(), chain_id: 1 };

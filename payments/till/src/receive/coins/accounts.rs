@@ -1,6 +1,6 @@
 //! The table of all accounts of invoices. No row is ever removed, because a payer can use an address at any time.
 
-use alloy_primitives::{B256, U256};
+use alloy_primitives::{Address, B256, U256};
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{Block, SignedTransaction};
@@ -78,6 +78,17 @@ pub(crate) fn watch_account(
 /// Whether an invoice with an account ends at the Unix time `now` or later.
 pub(super) fn has_open(store: &Store, now: u64) -> Result<bool, StoreError> {
     Ok(store.read()?.open_table(WATCHED)?.range((now, 0)..)?.next().is_some())
+}
+
+/// Whether an invoice has this account. It reads the whole table.
+pub(crate) fn is_invoice_account(store: &Store, address: Address) -> Result<bool, StoreError> {
+    for row in store.read()?.open_table(WATCHED)?.iter()?.rev() {
+        let (key, row) = row?;
+        if decode(key.value(), row.value()).is_some_and(|(_, it)| it.account.address == address) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The rows with these keys.

@@ -160,6 +160,7 @@ fn decision(
         record.unassigned_amount(context.shop().now()).is_some(),
     );
     let can_accept = arrived > record.assigned.refunded;
+    let can_settle = !is_settled && !record.is_refunded();
     let is_only_marked =
         record.invoice.decision == Some(Decision::Settled) && !record.assigned.is_whole_price;
     let button = |value: &str, class: &str, name: &str| {
@@ -170,11 +171,11 @@ fn decision(
             (context.hidden_fields())
             input type="hidden" name="seen" value=(state_fingerprint(record, summary));
             p.hint { "Your web shop gets the new status by its webhook. No money moves." }
-            @if !is_settled && can_accept { p.hint { "If you accept the payment, WooCommerce completes the order." } }
-            @else if !is_settled { p.hint { (COMPLETE_BY_HAND) } }
+            @if can_settle && can_accept { p.hint { "If you accept the payment, WooCommerce completes the order." } }
+            @else if can_settle { p.hint { (COMPLETE_BY_HAND) } }
             p.actions {
-                @if !is_settled && can_accept { (button("settled", "primary", "Accept the payment")) }
-                @else if !is_settled { (button("settled", "", "Mark as settled")) }
+                @if can_settle && can_accept { (button("settled", "primary", "Accept the payment")) }
+                @else if can_settle { (button("settled", "", "Mark as settled")) }
                 @if is_open { (button("keep", "", "Keep the money and the status")) }
                 @if record.invoice.decision != Some(Decision::Invalid) { (button("invalid", "danger", "Mark as invalid")) }
             }
@@ -182,7 +183,12 @@ fn decision(
     };
     html! {
         @if is_only_marked { p.panel.hint { (COMPLETE_BY_HAND) } }
-        @if !is_open && (is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some()) {
+        @if !is_settled && record.is_refunded() {
+            p.panel { "Refunds take all the money that has arrived, so this invoice is no sale." }
+            @if record.invoice.decision != Some(Decision::Invalid) {
+                details.panel { summary { "Change the status" } (form) }
+            }
+        } @else if !is_open && (is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some()) {
             details.panel { summary { "Change the status" } (form) }
         } @else {
             section.panel {

@@ -175,10 +175,11 @@ fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, Off
     let button = |value: &str, class: &str, name: &str| {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
-    let cancel = button("cancel", "danger", "Cancel the payout");
     let is_bank = transfer.is_to_bank();
     let TransferOptions { seen_in, was_by_hand, .. } =
         TransferOptions::read(&context.shop().store().read()?, transfer.id)?;
+    let cancel =
+        html! { @if seen_in.is_none() { (button("cancel", "danger", "Cancel the payout")) } };
     let content = match &transfer.state {
         TransferState::Held { .. } if context.cashier().awaits_approval(transfer.id)? => html! {
             p { "Approve only a payout that you expect, to a receiver that you trust." }
@@ -201,7 +202,7 @@ fn decisions(context: &OfficeContext, transfer: &Transfer) -> Result<Markup, Off
         TransferState::ByHand { .. } if seen_in.is_some() => html! {
             p.notice.good { "The receiver has got a matching transaction. If your wallet has sent it, do not pay again." }
             @if let Some(txid) = seen_in { (copyable("the transaction", &txid.to_string())) }
-            p.actions { (button("paid", "primary", "I have paid it")) (cancel) }
+            p.actions { (button("paid", "primary", "I have paid it")) }
         },
         TransferState::ByHand { to } => html! {
             p { "The shop has no key for your wallet. Send " strong { (in_bitcoin(transfer.amount)) "\u{a0}BTC" } " to the receiver, and then mark it here." }

@@ -59,7 +59,9 @@ impl History {
             }
             14 => {
                 let decision = self.pick(&[Decision::Settled, Decision::Invalid]);
-                self.world.shop.decide(id, decision, "test".to_owned()).await.unwrap();
+                if let Err(error) = self.world.shop.decide(id, decision, "test".to_owned()).await {
+                    assert!(error.to_string().contains("refunds take all the money"), "{error}");
+                }
             }
             15 | 16 => self.refund(id).await,
             17 => self.pay_out().await,

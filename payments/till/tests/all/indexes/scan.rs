@@ -64,7 +64,8 @@ pub(super) async fn compare(history: &mut History, is_migrated: bool, context: &
                 format!("startDate={since}&endDate={until}&currency={}{rate}", currency.code());
             let valued = value(&books, currency, chosen);
             let found = get(&history.world, &format!("books.csv?{query}")).await;
-            pairs.push((found, table(&valued, since, until, currency), query.clone()));
+            let found = if found.is_string() { found } else { balances(&found) };
+            pairs.push((found, expected_table(&valued, since, until, currency), query.clone()));
             let found = get(&history.world, &format!("books.xml?{query}")).await;
             pairs.push((balances(&found), expected_balances(&valued, since, until), query));
         }
@@ -246,6 +247,16 @@ fn table(books: &[Valued<'_>], since: u64, until: u64, currency: Currency) -> Va
 }
 
 /// The opening and the closing balance, or the number of bookings without a price and the first one's time.
+/// The table, or the number of rows without a value and the time of the first.
+fn expected_table(books: &[Valued<'_>], since: u64, until: u64, currency: Currency) -> Value {
+    let times = books.iter().filter(|(_, value)| value.is_none()).map(|(it, _)| it.booking.at);
+    let unpriced: Vec<_> = times.filter(|at| (since..=until).contains(at)).collect();
+    match unpriced.first() {
+        Some(first) => json!([unpriced.len().to_string(), format!("{}:", time(*first))]),
+        None => table(books, since, until, currency),
+    }
+}
+
 fn expected_balances(books: &[Valued<'_>], since: u64, until: u64) -> Value {
     let is_own = |account| matches!(account, Account::Wallet | Account::Lightning);
     let lines = books.iter().map(|(entry, value)| (entry.booking, *value));

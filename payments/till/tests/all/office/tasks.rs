@@ -41,6 +41,26 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refunded_payment_becomes_no_sale() {
+    let world = World::with_lightning().await;
+    let id = world.order("10", json!({})).await;
+    world.advance(3_600);
+    world.pay_by_lightning(id, 20_000).await;
+    let mut owner = world.user("olga", Role::Owner).await;
+    owner.get(&path(id)).shows("Accept the payment");
+    let refund = world.refund(id, json!({})).await.1;
+    let page = owner.get(&path(id));
+    page.shows("this invoice is no sale");
+    assert!(!page.html.contains("value=\"settled\""), "{}", page.html);
+    let status = format!("/stores/till/invoices/{id}/status");
+    let settle = || world.call("POST", &status, json!({ "status": "Settled" }));
+    assert_eq!(settle().await.0, 409);
+    let payout = format!("/stores/till/payouts/{}", refund["id"].as_str().unwrap());
+    assert_eq!(world.call("DELETE", &payout, Value::Null).await.0, 200);
+    assert_eq!(settle().await.1["status"], "Settled");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
     let world = World::with_lightning().await;
     // The tests start at 07:06 UTC, which is 21:06 of the day before on Hawaii.

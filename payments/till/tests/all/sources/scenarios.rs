@@ -289,7 +289,8 @@ pub(super) async fn a_refund_by_hand_is_recognised(world: World) {
     world.pay(id, SAT);
     world.bitcoin.mine(1);
     world.expect(id, ("Settled", SAT, 0)).await;
-    let key = crate::refunds::key(&world.refund(id, json!({})).await.1);
+    let refund = world.refund(id, json!({})).await.1;
+    let key = crate::refunds::key(&refund);
     world.post(&format!("/refund/{key}"), &format!("to={customer}")).await;
     let await_concern = async |words| {
         while !world
@@ -307,4 +308,8 @@ pub(super) async fn a_refund_by_hand_is_recognised(world: World) {
     world.bitcoin.pay(&customer, Amount::from_sat(SAT));
     world.bitcoin.mine(1);
     await_concern("matching transaction").await;
+    let payout = format!("/stores/till/payouts/{}", refund["id"].as_str().unwrap());
+    let (status, refusal) = world.call("DELETE", &payout, json!(null)).await;
+    assert!(status == 409 && refusal.to_string().contains("matching transaction"), "{refusal}");
+    assert_eq!(world.call("POST", &format!("{payout}/mark-paid"), json!({})).await.0, 200);
 }

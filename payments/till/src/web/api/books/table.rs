@@ -51,11 +51,7 @@ impl Table {
         let add = |entry: Result<Entry, StoreError>| {
             let entry = entry?;
             let price = self.price(&entry)?;
-            if is_journal
-                && entry.role == Role::Movement
-                && price.is_none()
-                && entry.movement.valuation.is_none()
-            {
+            if entry.role == Role::Movement && price.is_none() && self.lacks_value(&entry)? {
                 unpriced.push(entry.key.0);
             }
             if is_journal
@@ -76,8 +72,10 @@ impl Table {
             true => self.journal.entries(times)?.try_for_each(add)?,
             false => self.journal.merged(times)?.try_for_each(add)?,
         }
-        if let (Values::OfJournal(Some(Pricing { currency, .. })), Some(first)) =
-            (self.values, unpriced.first())
+        // A spreadsheet counts an empty cell as 0, so the table's sum would be too low.
+        if let Values::In(Pricing { currency, .. })
+        | Values::OfJournal(Some(Pricing { currency, .. })) = self.values
+            && let Some(first) = unpriced.first()
         {
             return Err(StatementError::NoRate {
                 count: unpriced.len(),
@@ -86,6 +84,15 @@ impl Table {
             });
         }
         Ok(table.into_inner().unwrap_or_default())
+    }
+
+    /// Whether a movement without a price has no other row that brings its value.
+    fn lacks_value(&self, entry: &Entry) -> Result<bool, StoreError> {
+        Ok(match self.values {
+            Values::OfDocuments => false,
+            Values::In(pricing) => matches!(pricing.of(&self.journal, entry)?, Priced::Unknown),
+            Values::OfJournal(_) => entry.movement.valuation.is_none(),
+        })
     }
 
     /// The price of one bitcoin or token, if the entry's row has a value.
