@@ -233,14 +233,11 @@ impl Invoice {
         present.count() == self.final_payments(tip).count()
     }
 
-    /// The state of the invoice at the time `now`, in Unix seconds, when the newest bitcoin block has
-    /// the height `tip`.
-    pub fn summary(&self, now: u64, tip: u32) -> Summary {
-        let Self { terms, payments, decision } = self;
-        let (late, timely): (Vec<&Payment>, Vec<_>) =
-            payments.iter().partition(|it| terms.is_late(it));
-        let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
-        let (gone, timely): (Vec<&Payment>, Vec<&Payment>) = timely.into_iter().partition(is_gone);
+    /// The timely payments that have disappeared without a replacement.
+    pub fn lost(&self) -> Msat {
+        let timely = self.payments.iter().filter(|it| !self.terms.is_late(it));
+        let (gone, timely): (Vec<&Payment>, Vec<&Payment>) =
+            timely.partition(|it| it.state == PaymentState::Gone);
         // A replacement (RBF) inherits the time of the payment that it replaces. Only one of them
         // can confirm, so they count once.
         let replaces = |new: &Payment, old: &Payment| match (new.source, old.source) {
@@ -253,7 +250,17 @@ impl Invoice {
             timely.iter().chain(&gone[index + 1..]).any(|new| replaces(new, old))
         };
         let lost = gone.iter().enumerate().filter(|&(index, it)| !is_replaced(index, it));
-        let lost: Msat = lost.map(|(_, it)| it.amount).sum();
+        lost.map(|(_, it)| it.amount).sum()
+    }
+
+    /// The state of the invoice at the time `now`, in Unix seconds, when the newest bitcoin block has
+    /// the height `tip`.
+    pub fn summary(&self, now: u64, tip: u32) -> Summary {
+        let Self { terms, payments, decision } = self;
+        let (late, timely): (Vec<&Payment>, Vec<_>) =
+            payments.iter().partition(|it| terms.is_late(it));
+        let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
+        let timely: Vec<_> = timely.into_iter().filter(|it| !is_gone(it)).collect();
         let late: Vec<_> = late.into_iter().filter(|it| !is_gone(it)).collect();
         let sum = |payments: &[&Payment]| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (paid, paid_late) = (sum(&timely), sum(&late));
@@ -266,7 +273,7 @@ impl Invoice {
             None if is_enough(sum(&finalized)) => Status::Settled,
             None if is_enough(paid) => Status::Processing,
             None if now <= terms.last_second() => Status::New,
-            None if is_enough(paid.plus(lost)) => Status::Invalid,
+            None if is_enough(paid.plus(self.lost())) => Status::Invalid,
             None => Status::Expired,
         };
         let due = if is_enough(paid) { Msat::ZERO } else { terms.amount.minus(paid) };

@@ -451,7 +451,8 @@ impl Invoice {
             },
         };
         let amount = Msat::from_sat(refund.amount.get() / 1_000);
-        if amount == Msat::ZERO || refund.share > left {
+        // Without a final payment, each amount in a currency has the share 0, which no limit would stop.
+        if amount == Msat::ZERO || refund.share == Msat::ZERO || refund.share > left {
             return Err(RefundError::TooMuch { left });
         }
         Ok(Refund { amount, ..refund })

@@ -363,6 +363,24 @@ async fn an_invoice_that_can_still_be_paid_is_not_refunded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_amount_in_a_currency_needs_payments_that_cover_it() {
+    let world = World::with_lightning().await;
+    let unpaid = world.invoice("100", "EUR").await;
+    let worthless = world.invoice("100", "EUR").await;
+    world.pay_by_lightning(worthless, 1).await;
+    let unconfirmed = world.invoice("100", "EUR").await;
+    world.pay(unconfirmed, 100_000);
+    world.until("the payment", || !world.record(unconfirmed).invoice.payments.is_empty()).await;
+    world.advance(3_600);
+    for invoice in [unpaid, worthless, unconfirmed] {
+        let terms =
+            json!({ "refundVariant": "Custom", "customAmount": 30, "customCurrency": "EUR" });
+        let refusal = world.refund(invoice, terms).await.1.to_string();
+        assert!(refusal.contains("of this invoice can be returned"), "{refusal}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refund_goes_to_no_address_of_the_shop() {
     let mut world = World::new().await;
     let addresses = Accounts::new(&[7; 64]).addresses();
