@@ -181,6 +181,7 @@ impl Ledger {
     pub(crate) fn invoices_changed(&self, changed: &[InvoiceId]) {
         changed.iter().for_each(|&id| self.waiting.notify(id.0));
         if !changed.is_empty() {
+            self.waiting.notify(crate::waiting::ANY_SALE);
             // The change may have paid a remittance, which creates a transfer for the cashier.
             self.transfers.notify_one();
             self.wake_dispatcher();
@@ -190,8 +191,10 @@ impl Ledger {
     /// Tells the cashier and the pages about a changed transfer.
     pub(crate) fn transfer_changed(&self, id: TransferId) {
         self.waiting.notify(id.0);
-        // The page of a remittance shows its transfers.
-        if let Some(invoice) = self.transfer(id).ok().flatten().and_then(|it| it.invoice()) {
+        // The pages of an invoice show its transfers, and the pull payments that name its order.
+        let own = self.transfer(id).ok().flatten().and_then(|it| it.invoice());
+        let named = || TransferOptions::read(&self.store.read().ok()?, id).ok()?.pull.order;
+        if let Some(invoice) = own.or_else(|| named().map(|(invoice, _)| invoice)) {
             self.waiting.notify(invoice.0);
         }
         self.transfers.notify_one();

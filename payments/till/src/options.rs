@@ -105,6 +105,9 @@ pub struct InvoiceOptions {
     /// The page of the point of sale that has made the invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_sale: Option<String>,
+    /// The payment link whose visit has made the invoice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) payment_link: Option<crate::InvoiceId>,
     /// The language tag for the payer's pages, such as `de-DE`. The shop may lack that language.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) language: Option<String>,

@@ -10,9 +10,11 @@ mod claims;
 pub(crate) mod concerns;
 mod config;
 mod create;
+pub(crate) mod decisions;
 mod health;
 pub(crate) mod keys;
-mod links;
+pub(crate) mod links;
+pub(crate) mod order;
 pub(crate) mod payment_links;
 mod paywall;
 pub(crate) mod preferences;
@@ -34,14 +36,14 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use warpline_money::{Currency, Decision, Msat, Price, Rate, Status, Summary, Unit};
+use warpline_money::{Currency, Msat, Price, Rate, Summary, Unit};
 
 use self::preferences::Preferences;
 use crate::{
-    AuditError, CashierError, Clock, CreateError, InvoiceId, Lightning, MarketRate, Rates,
-    RatesError, Record, Seal, http,
+    AuditError, Clock, CreateError, InvoiceId, Lightning, MarketRate, Rates, RatesError, Record,
+    Seal, http,
     ledger::{
-        Ledger, Now, audit, expiries, idempotency, index, journal, record, remittances, responses,
+        Ledger, Now, audit, idempotency, index, journal, record, remittances, responses,
         settings::height_in, transfers, uncertain, webhooks,
     },
     receive::{bitcoin, coins, issued, watcher_status::WatcherStatus},
@@ -68,7 +70,6 @@ const RETENTION_S: u64 = 30 * 24 * 3_600;
 const _: () = assert!(RETENTION_S >= idempotency::KEY_TTL_S);
 /// The maximum number of invoices that expire in one transaction.
 const MAX_WAKEUPS: usize = 1_000;
-const IS_REFUNDED: &str = "refunds take all the money of this invoice. Cancel a refund that has not left, or make a new invoice";
 
 /// A merchant's payment server: it makes invoices, watches for their payments, and sends transfers. Cheap to clone.
 #[derive(Clone)]
@@ -342,61 +343,6 @@ impl Shop {
     /// The state of an invoice now.
     pub fn summary(&self, record: &Record) -> Summary {
         record.summary(self.now())
-    }
-
-    /// Marks an invoice as settled or invalid. `by` is the label of the caller's API key. `None` if
-    /// there is no such invoice.
-    ///
-    /// # Errors
-    /// Fails if the invoice would become settled although all its money is refunded.
-    pub async fn decide(
-        &self,
-        id: InvoiceId,
-        decision: Decision,
-        by: String,
-    ) -> Result<Option<Record>, CashierError> {
-        self.decide_as(id, decision, by, false).await
-    }
-
-    /// Does [`decide`](Self::decide). If the owner settles an invoice, its payments count as the whole price.
-    pub(crate) async fn decide_as(
-        &self,
-        id: InvoiceId,
-        decision: Decision,
-        by: String,
-        is_owner: bool,
-    ) -> Result<Option<Record>, CashierError> {
-        let decide = move |transaction: &WriteTransaction, now: Now| {
-            let decide = |record: &mut Record| {
-                record.invoice.decision = Some(decision);
-                record.unseen_by.retain(|it| it != expiries::OWNER);
-                match decision {
-                    Decision::Settled => record.accept(),
-                    Decision::Invalid => record.assigned.accepted = Msat::ZERO,
-                }
-                let is_acceptance = is_owner && record.kept_amount() > Msat::ZERO;
-                // A client that marks an accepted invoice as settled must not take the acceptance back.
-                record.assigned.is_whole_price = decision == Decision::Settled
-                    && (is_acceptance || record.assigned.is_whole_price);
-            };
-            uncertain::on_invoice_marked(transaction, id, decision, now, &by)?;
-            // The web shop would deliver to a customer who has the money back.
-            let is_refunded_sale = decision == Decision::Settled
-                && record::get_in(transaction, id)?.is_some_and(|it| {
-                    it.is_refunded() && it.summary(now).status != Status::Settled
-                });
-            if is_refunded_sale {
-                return Ok(Err(CashierError::WrongState(IS_REFUNDED)));
-            }
-            let decided = record::update(transaction, id, now, decide)?;
-            if let Some(record) = &decided {
-                audit::decided(transaction, now.time, record, decision, &by)?;
-            }
-            Ok(Ok(decided))
-        };
-        let decided = self.ledger().write(decide).await??;
-        self.ledger().invoices_changed(&[id]);
-        Ok(decided)
     }
 
     /// Replaces what the API client has added to an invoice. `None` if there is no such invoice.

@@ -57,6 +57,9 @@ pub(crate) struct Waiting {
     locks: Mutex<HashMap<u128, Arc<AsyncMutex<()>>>>,
 }
 
+/// The subject that changes with each invoice.
+pub(crate) const ANY_SALE: u128 = 0;
+
 impl Waiting {
     /// Returns a receiver that notices every later change of the invoice or transfer `id`.
     pub(crate) fn subscribe(&self, id: u128) -> watch::Receiver<()> {

@@ -10,6 +10,7 @@
 pub mod api;
 pub mod gate;
 mod limit;
+mod live;
 mod modal;
 pub mod office;
 pub mod pages;

@@ -5,7 +5,7 @@
 //! until the merchant refunds or accepts (keeps) it. The share of an outgoing transfer is the part
 //! of the received satoshis that it uses up.
 
-use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_money::{Decision, Msat, Payment, PaymentState, Status};
 
@@ -54,6 +54,11 @@ impl Record {
         self.assigned.refunded > Msat::ZERO && self.assigned.refunded >= self.total_received()
     }
 
+    /// Whether the payer can still pay, and has sent nothing.
+    pub(crate) fn is_open_and_unpaid(&self, now: Now) -> bool {
+        self.summary(now).status == Status::New && self.total_received() == Msat::ZERO
+    }
+
     /// Takes all money that is not refunded as the price.
     pub(crate) fn accept(&mut self) {
         self.assigned.accepted = self.total_received().minus(self.assigned.refunded);
@@ -85,6 +90,16 @@ impl Record {
             .minus(price.max(self.assigned.accepted));
         (open > tolerance && open >= Msat::from_sat(1) && self.remittance.is_none()).then_some(open)
     }
+}
+
+/// The pull payments whose title names the order of an invoice.
+pub(crate) fn pull_payments(
+    read: &ReadTransaction,
+    invoice: InvoiceId,
+) -> Result<Vec<TransferId>, StoreError> {
+    let table = read.open_table(PULL_PAYMENTS_BY_INVOICE)?;
+    let rows = table.range((invoice.0, 0)..=(invoice.0, u128::MAX))?;
+    rows.map(|row| Ok(TransferId(row?.0.value().1))).collect()
 }
 
 pub(super) fn refunded(

@@ -112,8 +112,8 @@ pub(crate) fn transfer(journal: &Writer<'_>, transfer: &Transfer) -> Result<(), 
         TransferState::Returned { at, .. } => (*at, Msat::ZERO),
         _ => return Ok(()),
     };
-    let TransferOptions { pull, rate: own_rate, refund, .. } =
-        TransferOptions::of(journal.transaction, transfer.id)?;
+    let options = TransferOptions::of(journal.transaction, transfer.id)?;
+    let TransferOptions { pull, rate: own_rate, refund, .. } = &options;
     let invoice =
         record::readable(journal.transaction, transfer.invoice().or(pull.order.map(|it| it.0)))?;
     let from = match (transfer.kind, transfer.rail) {
@@ -130,15 +130,13 @@ pub(crate) fn transfer(journal: &Writer<'_>, transfer: &Transfer) -> Result<(), 
         TransferKind::Sweep => Account::Wallet,
         _ => invoice.as_ref().map_or(Account::Customers, customer),
     };
-    let (title, rate) = match (transfer.invoice(), &invoice) {
-        (Some(_), Some(invoice)) => (None, invoice.rate),
-        _ => (Some(pull.name).filter(|it| !it.is_empty()), pull.rate),
-    };
+    let own_invoice = invoice.as_ref().filter(|_| transfer.invoice().is_some());
+    let title = Some(pull.name.clone()).filter(|it| !it.is_empty() && own_invoice.is_none());
     let movement = |(payment, (from, to), before, amount): (&str, _, _, _)| {
         let names = [transfer.id.to_string(), payment.to_owned()];
         Movement {
             title: title.clone(),
-            rate: rate.map(|old| own_rate.filter(|it| it.currency == old.currency).unwrap_or(old)),
+            rate: options.document_rate(own_invoice),
             valuation: own_rate.map(Valuation::from),
             ..Movement::new(
                 source,

@@ -169,6 +169,11 @@ impl Record {
         self.rate.is_some() || !matches!(self.price.unit(), Unit::Currency(_))
     }
 
+    /// Whether the point of sale has made the invoice.
+    pub(crate) const fn is_counter_sale(&self) -> bool {
+        self.options.next_sale.is_some()
+    }
+
     /// Whether the payer may get a Lightning invoice.
     pub(crate) fn takes_lightning(&self) -> bool {
         self.has_bitcoin_price() && self.options.allows(Method::Lightning)

@@ -40,6 +40,13 @@ impl Links {
 }
 
 const LIGHTNING: &str = "lightning:";
+/// The smallest output that Bitcoin Core relays to each kind of address.
+const DUST_LIMIT: Msat = Msat::from_sat(546);
+
+/// What a payer must send to a bitcoin address in order to pay `due`.
+pub(crate) fn on_chain(due: Msat) -> Msat {
+    Msat::from_sat(due.sat_ceil()).max(DUST_LIMIT)
+}
 
 impl Shop {
     /// The URL of an invoice's page.
@@ -74,7 +81,7 @@ impl Shop {
         let due = (!record.awaits_amount()).then_some(summary.due);
         let link = |address: &bitcoin::Address<NetworkChecked>| {
             let amount = due.map(|due| {
-                let amount = Amount::from_sat(due.sat_ceil());
+                let amount = Amount::from_sat(on_chain(due).sat_ceil());
                 format!("?amount={}", amount.to_string_in(Denomination::Bitcoin))
             });
             // Upper case allows the compact alphanumeric mode of QR codes.

@@ -7,7 +7,7 @@ use warpline_money::{Msat, Price, Status};
 
 use super::{NewInvoice, Shop};
 use crate::{
-    CreateError, InvoiceId, Record,
+    CreateError, InvoiceId, InvoiceOptions, Record,
     ledger::{balance::withdraw_rest, record},
     store::{self, StoreError},
 };
@@ -97,6 +97,7 @@ impl Shop {
         let record = self
             .create(NewInvoice {
                 metadata: metadata.into_iter().collect(),
+                options: InvoiceOptions { payment_link: Some(id), ..InvoiceOptions::default() },
                 ..NewInvoice::new(price)
             })
             .await?;

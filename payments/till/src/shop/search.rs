@@ -1,6 +1,6 @@
 //! Finds invoices by their order, their status, a text or their time.
 
-use warpline_money::Status;
+use warpline_money::{Price, Status};
 
 use super::Shop;
 use crate::{
@@ -25,6 +25,8 @@ pub(crate) struct Filter {
     /// A prefix of a searchable text of the invoice, such as its order number or address. Case and
     /// outer spaces do not count.
     pub(crate) text: Option<String>,
+    /// The exact price. An amount of bitcoin also matches the converted price.
+    pub(crate) price: Option<Price>,
     /// The first second in which the invoice may have been made, in Unix time.
     pub(crate) from: u64,
     /// The last such second.
@@ -33,15 +35,33 @@ pub(crate) struct Filter {
 
 impl Default for Filter {
     fn default() -> Self {
-        Self { orders: Vec::new(), statuses: Vec::new(), text: None, from: 0, until: u64::MAX }
+        Self {
+            orders: Vec::new(),
+            statuses: Vec::new(),
+            text: None,
+            price: None,
+            from: 0,
+            until: u64::MAX,
+        }
     }
 }
 
 impl Filter {
+    /// This filter, for the invoices with exactly this price.
+    pub(crate) fn with_price(&self, price: Price) -> Self {
+        // The index has the price and its bitcoin as texts.
+        let amount = price.in_bitcoin().map_or(price.amount(), |it| it.in_bitcoin());
+        Self { text: Some(amount.normalize().to_string()), price: Some(price), ..self.clone() }
+    }
+
     /// `text` is the filter's text in lower case.
     fn accepts(&self, record: &Record, text: Option<&str>, now: Now) -> bool {
         (self.orders.is_empty() || record.order_id().is_some_and(|it| self.orders.contains(&it)))
             && (self.statuses.is_empty() || self.statuses.contains(&record.summary(now).status))
+            && self.price.is_none_or(|price| match price.in_bitcoin() {
+                Some(amount) => amount == record.invoice.terms.amount,
+                None => price == record.price,
+            })
             && text.is_none_or(|text| search::has_text(record, text))
     }
 }

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use axum::{
     Router,
-    extract::DefaultBodyLimit,
+    extract::{DefaultBodyLimit, Path},
     http::header::CONTENT_TYPE,
     middleware::{from_fn, from_fn_with_state, map_response_with_state},
     response::Redirect,
@@ -41,8 +41,12 @@ use axum::{
 };
 
 pub use self::demo::prepare_demo;
-use self::{context::OfficeError, passwords::Passwords, sessions::Sessions};
-use crate::{Cashier, Role, Shop};
+use self::{
+    context::{OfficeContext, OfficeError, PageResult, identifier},
+    passwords::Passwords,
+    sessions::Sessions,
+};
+use crate::{Cashier, InvoiceId, Role, Shop, web::live::Streams};
 
 /// The path of the first page.
 pub const PATH: &str = "/office/";
@@ -55,6 +59,7 @@ struct Office {
     cashier: Cashier,
     sessions: Arc<Sessions>,
     passwords: Arc<Passwords>,
+    streams: Streams,
 }
 
 impl Office {
@@ -71,7 +76,13 @@ pub fn invitation_path(secret: &str) -> String {
 /// The routes of the back office, all below [`PATH`]. An owner can send money there, so serve them
 /// beside the [API](crate::api::routes), and to other machines only with HTTPS.
 pub fn routes(cashier: Cashier) -> Router {
-    let office = Office { cashier, sessions: Arc::default(), passwords: Arc::default() };
+    let office = Office {
+        cashier,
+        sessions: Arc::default(),
+        passwords: Arc::default(),
+        streams: Streams::default(),
+    };
+    let script = concat!(include_str!("live.js"), include_str!("office/script.js"));
     let only = |role| from_fn_with_state((office.clone(), role), guard::require_role);
     let file = |kind: &'static str, text: &'static str| get(([(CONTENT_TYPE, kind)], text));
     Router::new()
@@ -79,7 +90,7 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/office/login", get(login::form).post(login::log_in))
         .route("/office/join/{secret}", get(login::invitation).post(login::join))
         .route("/office/style.css", file("text/css", include_str!("office/style.css")))
-        .route("/office/script.js", file("text/javascript", include_str!("office/script.js")))
+        .route("/office/script.js", file("text/javascript", script))
         .route("/office/icon.svg", file("image/svg+xml", include_str!("icon.svg")))
         .merge(for_staff().route_layer(only(Role::Staff)))
         .merge(for_owners().route_layer(only(Role::Owner)))
@@ -89,11 +100,19 @@ pub fn routes(cashier: Cashier) -> Router {
         .with_state(office)
 }
 
+/// Sends an event for each change of an invoice or a payout. It tells nothing else about them.
+async fn changes(context: OfficeContext, Path(subject): Path<String>) -> PageResult {
+    let subject: InvoiceId = identifier(&subject)?;
+    Ok(context.office.streams.clone().open(context.shop(), subject.0))
+}
+
 fn for_staff() -> Router<Office> {
     Router::new()
         // The handler sends the staff on to the point of sale.
         .route(PATH, get(dashboard::show))
         .route("/office/pos", get(pos::show).post(pos::sell))
+        .route("/office/pos/{invoice}/cancel", post(pos::cancel))
+        .route("/office/changes/{subject}", get(changes))
         .route("/office/account", get(account::show).post(account::change_password))
         .route("/office/logout", post(account::log_out))
         .route("/office/{*unknown}", any(async || OfficeError::NotFound))

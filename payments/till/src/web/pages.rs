@@ -10,6 +10,7 @@ mod language;
 mod lnurl;
 mod methods;
 mod numbers;
+mod order;
 mod problems;
 pub(in crate::web) mod qr;
 mod receipt;
@@ -19,27 +20,23 @@ mod sale;
 mod signed;
 mod top_up;
 
-use std::{convert::Infallible, str::FromStr, sync::Arc};
+use std::{str::FromStr, sync::Arc};
 
 use axum::{
     Extension, Router,
     extract::{DefaultBodyLimit, Path, State},
     http::{HeaderName, StatusCode, header},
-    response::{
-        IntoResponse, Response,
-        sse::{Event, KeepAlive, Sse},
-    },
+    response::{IntoResponse, Response},
     routing::get,
 };
-use tokio::sync::Semaphore;
-use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
 use self::context::PageContext;
 pub(crate) use self::language::languages;
-use crate::{Shop, store::StoreError, web::limit::RateLimiter};
-
-/// The maximum number of open event streams (SSE). Further pages get no live updates.
-const MAX_WAITING: usize = 10_000;
+use crate::{
+    Shop,
+    store::StoreError,
+    web::{limit::RateLimiter, live::Streams},
+};
 
 /// The longest form. It bounds memory, because the refund page turns each submitted field into a
 /// JSON value.
@@ -55,8 +52,7 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; c
 #[derive(Clone)]
 pub(crate) struct Pages {
     pub(crate) shop: Shop,
-    /// One permit for each open event stream.
-    waiting: Arc<Semaphore>,
+    streams: Streams,
     /// Limits the invoices of anonymous clients.
     pub(crate) public: Arc<RateLimiter>,
 }
@@ -68,7 +64,11 @@ pub fn routes(shop: Shop) -> Router {
     let style = ([(header::CONTENT_TYPE, "text/css")], include_str!("pages/style.css"));
     let script = (
         [(header::CONTENT_TYPE, "text/javascript")],
-        concat!(include_str!("pages/script.js"), include_str!("pages/sign.js")),
+        concat!(
+            include_str!("live.js"),
+            include_str!("pages/script.js"),
+            include_str!("pages/sign.js")
+        ),
     );
     let mut routes = Router::new()
         .route("/pay", get(sale::form).post(sale::sell))
@@ -98,7 +98,7 @@ pub fn routes(shop: Shop) -> Router {
     }
     let pages = Pages {
         shop,
-        waiting: Arc::new(Semaphore::new(MAX_WAITING)),
+        streams: Streams::default(),
         public: Arc::new(RateLimiter::new(MAX_SALES_PER_S)),
     };
     routes
@@ -181,18 +181,7 @@ async fn changes(
 }
 
 impl Pages {
-    /// Sends an event for each change of an invoice or a transfer. The page loads itself again when
-    /// the connection opens, so no change is missed.
-    fn events(self, id: u128) -> Response {
-        let Ok(permit) = self.waiting.try_acquire_owned() else {
-            return StatusCode::SERVICE_UNAVAILABLE.into_response();
-        };
-        let changes = WatchStream::from_changes(self.shop.ledger().waiting.subscribe(id));
-        let events = changes.map(move |()| {
-            // The permit lives as long as the stream.
-            let _permit = &permit;
-            Ok::<_, Infallible>(Event::default().data("changed"))
-        });
-        Sse::new(events).keep_alive(KeepAlive::default()).into_response()
+    fn events(self, subject: u128) -> Response {
+        self.streams.open(&self.shop, subject)
     }
 }

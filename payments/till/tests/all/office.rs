@@ -5,6 +5,8 @@ mod chromium;
 mod consent;
 mod counter;
 mod links;
+mod live;
+mod orders;
 mod tasks;
 
 use std::collections::BTreeMap;

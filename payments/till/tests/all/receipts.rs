@@ -159,7 +159,8 @@ async fn only_a_sale_of_the_staff_leads_to_the_next_one() {
     let (paid, expired) = (world.settle(sales[0].id).await, sales[1].id);
     world.advance(3_600);
     for path in [format!("/i/{paid}"), format!("/i/{paid}/receipt"), format!("/i/{expired}")] {
-        assert!(world.page(&path).await.1.contains(&link), "{path}");
+        assert!(world.page(&format!("{path}?view=counter")).await.1.contains(&link), "{path}");
+        assert!(!world.page(&path).await.1.contains(&link), "{path}");
     }
 }
 

@@ -155,7 +155,7 @@ async fn a_quote_is_taken_once_and_in_time() {
     assert_eq!(answers.map(|it| it.0), [200, 409, 409]);
     assert_eq!(take(key).await, (409, used.to_owned()));
     let (status, page) = world.post(&format!("/remit/{key}"), "").await;
-    assert!(status == 409 && page.contains("This quote was used before"), "{page}");
+    assert!(status == 200 && page.contains("Pay within"), "{page}");
     let key = world.quote("100", "lnana").await;
     world.advance(61);
     let (status, problem) = take(key).await;
@@ -319,11 +319,14 @@ async fn all_money_arrives_or_comes_back() {
             received += paid + late;
             let mut wallets = 0;
             loop {
+                let transfers = world.shop.transfers_of(record.id).unwrap();
+                let has_ended =
+                    !transfers.is_empty() && transfers.iter().all(|it| !it.state.is_under_way());
                 let page = world.page(&format!("/remit/{key}")).await.1;
                 if page.contains("/refund/") {
                     wallets += 1;
                     world.take_back(key, &format!("lncustomer{to}{row}x{wallets}")).await;
-                } else if !page.contains("data-changes") {
+                } else if has_ended || paid + late == 0 {
                     let has_arrived = page.contains("Arrived");
                     let is_expected = paid >= 200_000_000 && to == "lnana";
                     assert_eq!(has_arrived, is_expected, "{row}: {page}");

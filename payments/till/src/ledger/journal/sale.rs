@@ -23,9 +23,9 @@ pub(crate) struct Sale {
 
 impl Sale {
     /// The sale, with the payment that has completed its price, or else the last one.
-    /// `None` if the invoice is not settled, or has no payment.
+    /// `None` if the invoice is not settled, has no payment, or is a remittance, which the shop only forwards.
     pub(crate) fn of(record: &Record, now: Now) -> Option<(PaymentSource, Self)> {
-        if record.summary(now).status != Status::Settled {
+        if record.summary(now).status != Status::Settled || record.remittance.is_some() {
             return None;
         }
         let terms = record.invoice.terms;

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pulls::PullTerms;
 use crate::{
-    Problem, TransferId,
+    Problem, Record, TransferId,
     options::Method,
     store::{self, StoreError},
 };
@@ -50,6 +50,13 @@ impl TransferOptions {
 
     pub(crate) fn read(read: &ReadTransaction, id: TransferId) -> Result<Self, StoreError> {
         Ok(store::get(&read.open_table(OPTIONS)?, NAME, id.0)?.unwrap_or_default())
+    }
+
+    /// The price of bitcoin in the currency of the transfer's `invoice`, or else of its pull payment. A refund that was
+    /// converted at a newer rate has that one.
+    pub(crate) fn document_rate(&self, invoice: Option<&Record>) -> Option<warpline_money::Rate> {
+        let first = invoice.map_or(self.pull.rate, |it| it.rate)?;
+        Some(self.rate.filter(|it| it.currency == first.currency).unwrap_or(first))
     }
 
     pub(crate) fn put(

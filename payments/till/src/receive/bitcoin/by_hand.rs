@@ -53,6 +53,8 @@ impl ManualRefund {
             .write(move |it| {
                 TransferOptions { seen_in: Some(txid), ..TransferOptions::of(it, id)? }.put(it, id)
             })
-            .await
+            .await?;
+        ledger.transfer_changed(id);
+        Ok(())
     }
 }

@@ -53,7 +53,7 @@ fn filter(query: &mut Params) -> Result<Option<Filter>, ApiError> {
     // An empty parameter is harmless if an order or a text already narrows the search.
     let matches_nothing = has_empty && orders.is_empty() && text.is_none();
     let (from, until) = (period.since.unwrap_or(0), period.until);
-    Ok((!matches_nothing).then_some(Filter { orders, statuses, text, from, until }))
+    Ok((!matches_nothing).then_some(Filter { orders, statuses, text, price: None, from, until }))
 }
 
 pub(super) async fn list(

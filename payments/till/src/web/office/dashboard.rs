@@ -56,7 +56,7 @@ pub(super) async fn show(context: OfficeContext) -> PageResult {
                     "No invoices yet. Make one at the " a href="/office/pos" { "point of sale" }
                     ", or " a href="/office/keys" { "connect your web shop" } "."
                 }
-            } @else { (invoices::table(shop, &newest)) }
+            } @else { (invoices::table(shop, &newest)?) }
         }
     };
     page(&context, "Overview", &content)

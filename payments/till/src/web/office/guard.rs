@@ -62,7 +62,7 @@ pub(super) async fn require_role(
     if !is_page && !secrets_equal(fields.get("token"), &session.token) {
         return Err(OfficeError::StaleCsrfToken);
     }
-    let is_shown = parts.method == Method::GET;
+    let is_shown = parts.method == Method::GET && !is_background(&parts.headers);
     let notice = is_shown.then(|| office.sessions.swap_notice(&cookie, None)).flatten();
     let origin = origin(&parts.headers);
     let context = OfficeContext { office, cookie, session, fields, notice, origin, path };
@@ -84,13 +84,21 @@ pub(super) async fn require_role(
 /// login.
 fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Session)>, OfficeError> {
     for cookie in crate::web::cookies(headers, SESSION) {
-        if let Some(session) = office.sessions.find(cookie, office.shop().ledger().steady())
+        // An open page must not keep the login at an unattended screen alive.
+        let is_in_use = !is_background(headers);
+        if let Some(session) =
+            office.sessions.find(cookie, office.shop().ledger().steady(), is_in_use)
             && office.shop().users().roster()?.users.contains(&session.user)
         {
             return Ok(Some((cookie.to_owned(), session)));
         }
     }
     Ok(None)
+}
+
+/// Whether an open page asks by itself, and not its user.
+fn is_background(headers: &HeaderMap) -> bool {
+    headers.contains_key("x-background") || text(headers, "accept") == Some("text/event-stream")
 }
 
 /// Prevents open redirects: returns `path` if it is within the back office, and otherwise the
@@ -125,7 +133,7 @@ pub(super) fn set_cookie(origin: &str, cookie: &str) -> (HeaderName, String) {
 /// The content security policy of a page whose forms may also lead to the site of `url`.
 pub(super) fn policy(url: &str) -> HeaderValue {
     const OWN: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
-                       base-uri 'none'; frame-ancestors 'none'; form-action 'self'";
+                       connect-src 'self'; base-uri 'none'; frame-ancestors 'none'; form-action 'self'";
     let site = url.split_once("://").map(|(scheme, rest)| {
         let host = rest.split(['/', '?', '#']).next().unwrap_or_default();
         // CSP has no syntax for an IPv6 address, so such a host gets the whole scheme allowed.

@@ -4,7 +4,7 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 use warpline_money::{
-    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Summary, Unit,
+    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Unit,
 };
 
 use super::{
@@ -14,7 +14,13 @@ use super::{
     text, transfers, webhooks,
 };
 use crate::{
-    Record, RefundOptions, Shop, ledger::payments::payment_id, ledger::uncertain::incoming,
+    Record, RefundOptions, Shop,
+    ledger::payments::payment_id,
+    ledger::uncertain::incoming,
+    shop::{
+        decisions::Decider,
+        order::{Actions, OrderSummary},
+    },
 };
 
 /// The advice for an invoice that the API shows as `Marked`.
@@ -26,26 +32,25 @@ fn find(context: &OfficeContext, id: &str) -> Result<Record, OfficeError> {
 
 pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> PageResult {
     let (shop, record) = (context.shop(), find(&context, &id)?);
-    let (summary, refunds) = (shop.summary(&record), shop.transfers_of(record.id)?);
-    let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
-    let has_refunds = record.assigned.refunded > Msat::ZERO;
-    let has_ended = !matches!(summary.status, Status::New | Status::Processing);
+    let order = shop.order_summary(&record)?;
+    // The forms stay as they were loaded, so a decision is about what the owner has seen.
+    let changes = format!("/office/changes/{}", record.id);
     let uncertain_payments = record
         .requests
         .iter()
         .filter_map(|it| shop.ledger().uncertain(incoming(it.payment_hash)).transpose());
     let uncertain_payments = uncertain_payments.collect::<Result<Vec<_>, _>>()?;
     let content = html! {
-        p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
+        p #state.lead data-changes=(changes) { span.figure { (invoices::price(&record)) } " " (invoices::status(&record, &order)) }
         (webhooks::undelivered_of(&context, record.id)?)
         div.columns {
-            div {
-                section.panel { h2 { "Details" } (details(shop, &record, &summary)) }
+            div #facts data-changes=(changes) {
+                section.panel { h2 { "Details" } (details(shop, &record, &order)) }
                 @if record.has_payments() {
                     section.panel { h2 { "Payments" } (payments(shop, &record)) }
                 }
-                @if !refunds.is_empty() {
-                    section.panel { h2 { "Refunds and payouts" } (transfers::table(&context, &refunds)?) }
+                @if !order.transfers.is_empty() {
+                    section.panel { h2 { "Refunds and payouts" } (transfers::table(&context, &order.transfers)?) }
                 }
                 @if !record.metadata.is_empty() {
                     details.panel { summary { "Metadata" } (metadata(&record.metadata)) }
@@ -53,15 +58,19 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
             }
             div {
                 @for payment in uncertain_payments.iter().filter(|it| it.outcome.is_none()) { (super::uncertain::panel(&context, payment)) }
-                (decision(&context, &record, &summary, has_refunds))
-                @if has_money && has_ended { (refund_form(&context, &record, &summary, has_refunds)) }
+                (decision(&context, &record, &order))
+                @if order.actions.refund {
+                    (refund_form(&context, &record, &order))
+                } @else if !order.paid.is_zero() && !record.invoice.is_final(shop.height()) {
+                    p.panel.hint { "You can refund a payment when it is final." }
+                }
             }
         }
     };
     page(&context, &invoices::title(&record), &content)
 }
 
-fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
+fn details(shop: &Shop, record: &Record, order: &OrderSummary) -> Markup {
     let terms = &record.invoice.terms;
     let member = |name| record.metadata.get(name).and_then(Value::as_str);
     let is_priced = record.has_bitcoin_price() && !record.awaits_amount();
@@ -76,11 +85,13 @@ fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
             @if let Some(rate) = record.rate {
                 (fact("Rate", text::amount(rate.per_bitcoin, Unit::Currency(rate.currency)) + " per BTC"))
             }
-            @for (name, amount) in [
-                ("Paid in time", summary.paid), ("Paid late", summary.paid_late), ("Paid too much", summary.overpaid),
-                ("Refunded", record.assigned.refunded),
-                ("Needs a decision", record.unassigned_amount(shop.now()).unwrap_or_default()),
+            @for (name, sum) in [
+                ("Received", &order.paid), ("Forwarded", &order.forwarded),
+                ("Refunded", &order.returned), ("Being refunded", &order.returning),
             ] {
+                @if !sum.is_zero() { (fact(name, text::sum(sum))) }
+            }
+            @for (name, amount) in [("Paid too much", order.excess), ("Needs a decision", order.undecided)] {
                 @if amount > Msat::ZERO && record.has_bitcoin_price() { (fact(name, text::satoshis(amount))) }
             }
             @if let Some(address) = &record.address {
@@ -90,7 +101,7 @@ fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
         }
         p.actions {
             a.button href=(shop.link(record.id)) { "Checkout page" }
-            @if summary.status == Status::Settled { a.button href={ (shop.link(record.id)) "/receipt" } { "Receipt" } }
+            @if order.status == Status::Settled { a.button href={ (shop.link(record.id)) "/receipt" } { "Receipt" } }
         }
     }
 }
@@ -138,29 +149,20 @@ pub(super) fn metadata(members: &Map<String, Value>) -> Markup {
 }
 
 /// Detects a stale form: a payment can disappear while the page is open.
-fn state_fingerprint(record: &Record, summary: &Summary) -> String {
-    let arrived = summary.paid.plus(summary.paid_late).get();
-    format!(
-        "{:?} {arrived} {:?} {}",
-        summary.status, record.invoice.decision, record.assigned.refunded
-    )
+fn state_fingerprint(record: &Record, order: &OrderSummary) -> String {
+    let arrived = record.total_received().get();
+    let state = (order.status, record.invoice.decision, order.is_refunded);
+    format!("{state:?} {arrived} {}", record.assigned.refunded)
 }
 
 /// The form that marks an invoice as settled or invalid, or keeps its *open* money: what has
 /// arrived, but is neither a sale nor refunded, such as an overpayment.
-fn decision(
-    context: &OfficeContext,
-    record: &Record,
-    summary: &Summary,
-    has_refunds: bool,
-) -> Markup {
-    let (arrived, amount) = (summary.paid.plus(summary.paid_late), record.invoice.terms.amount);
-    let (is_settled, is_open) = (
-        summary.status == Status::Settled,
-        record.unassigned_amount(context.shop().now()).is_some(),
-    );
-    let can_accept = arrived > record.assigned.refunded;
-    let can_settle = !is_settled && !record.is_refunded();
+fn decision(context: &OfficeContext, record: &Record, order: &OrderSummary) -> Markup {
+    let Actions { accept, mark_settled, mark_invalid, keep, .. } = order.actions;
+    let amount = record.invoice.terms.amount;
+    let percent = u128::from(record.total_received().get()) * 100 / u128::from(amount.get().max(1));
+    let has_refunds = !order.returned.is_zero() || !order.returning.is_zero();
+    let needs_decision = keep || accept && record.invoice.decision.is_none();
     let is_only_marked =
         record.invoice.decision == Some(Decision::Settled) && !record.assigned.is_whole_price;
     let button = |value: &str, class: &str, name: &str| {
@@ -169,36 +171,33 @@ fn decision(
     let form = html! {
         form.stack method="post" action={ "/office/invoices/" (record.id) "/decision" } {
             (context.hidden_fields())
-            input type="hidden" name="seen" value=(state_fingerprint(record, summary));
+            input type="hidden" name="seen" value=(state_fingerprint(record, order));
             p.hint { "Your web shop gets the new status by its webhook. No money moves." }
-            @if can_settle && can_accept { p.hint { "If you accept the payment, WooCommerce completes the order." } }
-            @else if can_settle { p.hint { (COMPLETE_BY_HAND) } }
+            @if accept { p.hint { "If you accept the payment, WooCommerce completes the order." } }
+            @if mark_settled { p.hint { (COMPLETE_BY_HAND) } }
             p.actions {
-                @if can_settle && can_accept { (button("settled", "primary", "Accept the payment")) }
-                @else if can_settle { (button("settled", "", "Mark as settled")) }
-                @if is_open { (button("keep", "", "Keep the money and the status")) }
-                @if record.invoice.decision != Some(Decision::Invalid) { (button("invalid", "danger", "Mark as invalid")) }
+                @if accept { (button("settled", "primary", "Accept the payment")) }
+                @if mark_settled { (button("settled", "", "Mark as settled")) }
+                @if keep { (button("keep", "", "Keep the money and the status")) }
+                @if mark_invalid { (button("invalid", "danger", "Mark as invalid")) }
             }
         }
     };
     html! {
         @if is_only_marked { p.panel.hint { (COMPLETE_BY_HAND) } }
-        @if !is_settled && record.is_refunded() {
+        @if order.is_refunded && order.status != Status::Settled {
             p.panel { "Refunds take all the money that has arrived, so this invoice is no sale." }
-            @if record.invoice.decision != Some(Decision::Invalid) {
-                details.panel { summary { "Change the status" } (form) }
-            }
-        } @else if !is_open && (is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some()) {
-            details.panel { summary { "Change the status" } (form) }
+        }
+        @if !needs_decision {
+            @if accept || mark_settled || mark_invalid { details.panel { summary { "Change the status" } (form) } }
         } @else {
             section.panel {
                 h2 { "Your decision" }
-                @if record.awaits_amount() { p { (text::satoshis(arrived)) " arrived after the time to pay." } }
+                @if record.awaits_amount() { p { (text::sum(&order.paid)) " arrived after the time to pay." } }
                 @else {
                     p {
-                        @if record.has_bitcoin_price() { (text::satoshis(arrived)) " of " (text::satoshis(amount)) " arrived: " }
-                        strong { (u128::from(arrived.get()) * 100 / u128::from(amount.get().max(1))) "\u{a0}%" }
-                        " of the price."
+                        @if record.has_bitcoin_price() { (text::satoshis(record.total_received())) " of " (text::satoshis(amount)) " arrived: " }
+                        strong { (percent) "\u{a0}%" } " of the price."
                     }
                 }
                 @if !record.invoice.is_final(context.shop().height()) {
@@ -221,13 +220,13 @@ pub(super) async fn decide(context: OfficeContext, Path(id): Path<String>) -> Pa
     };
     // A double submit is a no-op.
     if decision.is_none() || record.invoice.decision != decision {
-        if context.field("seen") != state_fingerprint(&record, &shop.summary(&record)) {
+        if context.field("seen") != state_fingerprint(&record, &shop.order_summary(&record)?) {
             return Err(OfficeError::invalid(
                 "the invoice has changed meanwhile: look at it again",
             ));
         }
         if let Some(decision) = decision {
-            shop.decide_as(record.id, decision, context.label(), true).await?;
+            shop.decide_as(record.id, decision, context.label(), Decider::Owner).await?;
         } else if let Some(open) = record.unassigned_amount(shop.now()) {
             context
                 .record(
@@ -241,22 +240,18 @@ pub(super) async fn decide(context: OfficeContext, Path(id): Path<String>) -> Pa
     context.redirect_with_notice(&format!("/office/invoices/{id}"), outcome)
 }
 
-fn refund_form(
-    context: &OfficeContext,
-    record: &Record,
-    summary: &Summary,
-    has_refunds: bool,
-) -> Markup {
-    let has_excess = summary.overpaid.plus(summary.paid_late) > Msat::ZERO && !has_refunds;
+fn refund_form(context: &OfficeContext, record: &Record, order: &OrderSummary) -> Markup {
+    let has_excess = order.actions.refund_excess;
     let choices = [
         Some(("paid", "The satoshis that arrived")),
         record.rate.map(|_| ("priced", "The price, at today's rate")),
-        (has_excess && summary.status == Status::Settled)
-            .then_some(("excess", "Only what was too much or late")),
+        has_excess.then_some(("excess", "Only what was too much or late")),
         Some(("other", "Another amount")),
     ];
-    let (chosen, label) =
-        (context.typed("wish", "paid"), format!("Other amount in {}", record.price.unit().code()));
+    let (chosen, label) = (
+        context.typed("wish", if has_excess { "excess" } else { "paid" }),
+        format!("Other amount in {}", record.price.unit().code()),
+    );
     html! {
         section.panel {
             h2 { "Refund" }

@@ -9,7 +9,11 @@ use super::{
     layout::{PER_PAGE, page, pager, problem, select, skipped},
     text,
 };
-use crate::{Record, Shop, shop::search::Filter};
+use crate::{
+    Record, Shop,
+    shop::{order::OrderSummary, search::Filter},
+    store::StoreError,
+};
 
 /// The value of `status` for invoices that [wait for a decision](Shop::undecided).
 const UNDECIDED: &str = "undecided";
@@ -28,9 +32,20 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
     let skip = skipped(&context)?;
     let found = async {
         let (filter, only_undecided) = (filter(&context)?, context.field("status") == UNDECIDED);
-        let find = move |shop: &Shop| match only_undecided {
-            true => shop.undecided(&filter, skip, PER_PAGE + 1),
-            false => shop.search(&filter, skip, PER_PAGE + 1),
+        let readings = readings(&context, &filter);
+        let find = move |shop: &Shop| {
+            let search = |filter, skip, take| match only_undecided {
+                true => shop.undecided(filter, skip, take),
+                false => shop.search(filter, skip, take),
+            };
+            for filter in &readings {
+                let found = search(filter, skip, PER_PAGE + 1)?;
+                // A page after the last match must not turn to another reading.
+                if !found.is_empty() || skip > 0 && !search(filter, 0, 1)?.is_empty() {
+                    return Ok(found);
+                }
+            }
+            Ok(Vec::new())
         };
         context.read(find).await
     };
@@ -50,7 +65,7 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
             Err(error) => (problem(error)),
             Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of orders, e-mail addresses, amounts and identifiers." } }
             Ok(records) => {
-                section.panel { (table(context.shop(), &records[..records.len().min(PER_PAGE)])) }
+                section.panel { (table(context.shop(), &records[..records.len().min(PER_PAGE)])?) }
                 (pager(&context, skip, records.len() > PER_PAGE))
             }
         }
@@ -64,30 +79,34 @@ fn filter(context: &OfficeContext) -> Result<Filter, OfficeError> {
         status.ok_or_else(|| OfficeError::invalid("choose a status from the list"))?;
     let (from, until) = text::period(context)?;
     Ok(Filter {
-        orders: Vec::new(),
         statuses: statuses.to_vec(),
-        text: Some(searched(context)).filter(|text| !text.is_empty()),
         from: from.unwrap_or(0),
         until: until.unwrap_or(u64::MAX),
+        ..Filter::default()
     })
 }
 
-/// Normalises the search text. The index has amounts only as `12.50`, and identifiers without the
-/// prefix `Invoice `.
-fn searched(context: &OfficeContext) -> String {
+/// The meanings of the search text, the most literal one first. The first with a match counts, so an order such as
+/// `PEN12` is not taken for an amount.
+fn readings(context: &OfficeContext, filter: &Filter) -> Vec<Filter> {
     let typed = context.field("q");
-    // Only a text with a decimal mark is an amount: `A12` and `12` can be prefixes of orders.
-    let has_cents = typed.contains([',', '.']);
-    match Price::read(typed, Some(context.shop().config().currency)) {
-        Ok(price) if has_cents && !typed.bytes().all(|it| it.is_ascii_digit() || it == b'.') => {
-            price.amount().to_string()
-        }
-        _ => typed.trim_start_matches("Invoice ").to_owned(),
+    if typed.is_empty() {
+        return vec![filter.clone()];
     }
+    let with_text = |text: String| Filter { text: Some(text), ..filter.clone() };
+    let lower = typed.to_lowercase();
+    let label = ["invoice", "order"].into_iter().find_map(|it| lower.strip_prefix(it));
+    let bare = label.unwrap_or(&lower).trim_start_matches([' ', '#']);
+    let orders = [bare.to_owned(), format!("#{bare}")].into_iter().filter(|_| !bare.is_empty());
+    let price = Price::read(typed, Some(context.shop().config().currency));
+    let mut readings = vec![with_text(typed.to_owned())];
+    readings.extend(price.map(|price| filter.with_price(price)));
+    readings.extend(orders.filter(|it| *it != lower).map(with_text));
+    readings
 }
 
-pub(super) fn table(shop: &Shop, records: &[Record]) -> Markup {
-    html! {
+pub(super) fn table(shop: &Shop, records: &[Record]) -> Result<Markup, StoreError> {
+    Ok(html! {
         table.rows {
             thead { tr { th { "Order" } th { "Date" } th { "Status" } th.number { "Amount" } } }
             tbody {
@@ -95,13 +114,13 @@ pub(super) fn table(shop: &Shop, records: &[Record]) -> Markup {
                     tr {
                         td { a href={ "/office/invoices/" (record.id) } { bdi { (title(record)) } } }
                         td.soft { (text::time(shop, record.invoice.terms.created_at)) }
-                        td { (status(shop, record)) }
+                        td { (status(record, &shop.order_summary(record)?)) }
                         td.number { (price(record)) }
                     }
                 }
             }
         }
-    }
+    })
 }
 
 /// What a list calls an invoice: its order, its description or the start of its identifier.
@@ -123,28 +142,32 @@ pub(super) fn price(record: &Record) -> String {
 }
 
 /// The status, and what is unusual about the payments.
-pub(super) fn status(shop: &Shop, record: &Record) -> Markup {
-    let summary = shop.summary(record);
-    let (name, class) = match summary.status {
+pub(super) fn status(record: &Record, order: &OrderSummary) -> Markup {
+    let (name, class) = match order.status {
         Status::New => ("New", ""),
         Status::Processing => ("Processing", "waits"),
         Status::Settled => ("Settled", "good"),
         Status::Expired => ("Expired", ""),
         Status::Invalid => ("Invalid", "bad"),
     };
-    let remark = if record.invoice.decision.is_some() {
-        Some(("by decision", ""))
-    } else if summary.paid_late > Msat::ZERO {
-        Some(("paid late", "waits"))
-    } else if summary.paid > Msat::ZERO && summary.due > Msat::ZERO {
-        Some(("paid short", "waits"))
-    } else if summary.overpaid > Msat::ZERO {
-        Some(("overpaid", "waits"))
-    } else {
-        None
-    };
+    let is_short = !order.paid.is_zero() && order.due > Msat::ZERO;
+    let is_overpaid = order.excess > Msat::ZERO;
+    let payment = [
+        (record.invoice.decision.is_some(), "by decision"),
+        (order.is_late, "paid late"),
+        (is_short, "paid short"),
+        (is_overpaid, "overpaid"),
+    ];
+    let refund = [
+        (!order.returning.is_zero(), "being refunded"),
+        (order.is_refunded, "refunded"),
+        (!order.returned.is_zero(), "partly refunded"),
+    ];
+    let first = |remarks: &[(bool, &'static str)]| remarks.iter().find(|it| it.0).map(|it| it.1);
+    let needs_attention = order.actions.keep || order.status == Status::New;
     html! {
         span class={ "badge " (class) } { (name) }
-        @if let Some((remark, class)) = remark { " " span class={ "badge " (class) } { (remark) } }
+        @if let Some(remark) = first(&payment) { " " span.badge.waits[needs_attention] { (remark) } }
+        @if let Some(remark) = first(&refund) { " " span.badge { (remark) } }
     }
 }

@@ -94,6 +94,8 @@ pub(super) fn page(context: &OfficeContext, title: &str, content: &Markup) -> Pa
             }
             main #content {
                 h1 { (title) }
+                p #offline.notice.bad aria-live="assertive"
+                    data-text="The connection to the shop is lost, or your login has ended. This page may be out of date." {}
                 @if let Some(notice) = &context.notice {
                     @if notice.refused.is_some() { div.notice.bad role="alert" { (notice.content) } }
                     @else { div.notice.good role="status" { (notice.content) } }

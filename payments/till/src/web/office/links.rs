@@ -28,7 +28,7 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
                         li {
                             div {
                                 strong { bdi { (link.order) } ", " (text::price(link.price)) } " "
-                                @if let Some(record) = shop.invoice_of(link)? { a href={ "/office/invoices/" (record.id) } { (invoices::status(shop, &record)) } }
+                                @if let Some(record) = shop.invoice_of(link)? { a href={ "/office/invoices/" (record.id) } { (invoices::status(&record, &shop.order_summary(&record)?)) } }
                                 p.hint { bdi { (link.description) } }
                                 (copyable("the link", &format!("{}/link/{}", shop.config().public_url, link.id)))
                             }

@@ -3,25 +3,37 @@
 //! The script only fills in the form and previews the total. The shop computes all amounts.
 
 mod cart;
+mod recent;
 
 use axum::response::{IntoResponse as _, Redirect};
 use maud::{Markup, html};
 use serde_json::json;
 
 use self::cart::{Cart, MAX_COUNT, decimals};
+pub(super) use self::recent::cancel;
 use super::{
     context::{OfficeContext, OfficeError, PageResult},
     layout::page,
     text,
 };
-use crate::{NewInvoice, options::InvoiceOptions, shop::preferences::Item};
+use crate::{
+    CreateError, InvoiceId, NewInvoice, Shop, options::InvoiceOptions, shop::preferences::Item,
+};
 
 const PATH: &str = "/office/pos";
+/// The text by which a search finds the counter's sales.
+const SEARCH_TERM: &str = "point of sale";
+
+/// The page of a sale for the counter's own screen.
+fn checkout_link(shop: &Shop, id: InvoiceId) -> String {
+    format!("{}?view=counter", shop.link(id))
+}
 
 pub(super) async fn show(context: OfficeContext) -> PageResult {
     let (preferences, unit) = (context.shop().preferences(), context.shop().config().currency);
     let items: Vec<_> = preferences.items.iter().filter(|it| it.price.unit() == unit).collect();
     let chosen_tip = context.typed("tip", 0);
+    let recent_sales = recent::list(&context).await?;
     let content = html! {
         @if !context.shop().health().problems.is_empty() {
             p.notice.bad role="alert" {
@@ -62,6 +74,7 @@ pub(super) async fn show(context: OfficeContext) -> PageResult {
                 button.button.primary { "Charge " output aria-live="polite" {} }
             }
         }
+        (recent_sales)
     };
     page(&context, "Point of sale", &content)
 }
@@ -87,8 +100,18 @@ pub(super) async fn sell(context: OfficeContext) -> PageResult {
     let new =
         NewInvoice { metadata, once: Some(context.idempotency_key()), ..NewInvoice::new(price) };
     let next_sale = Some(format!("{}{PATH}", context.origin));
-    let options = InvoiceOptions { next_sale, ..InvoiceOptions::default() };
-    let record = shop.create(NewInvoice { options, ..new }).await?;
+    let search_terms = vec![SEARCH_TERM.to_owned()];
+    let options = InvoiceOptions { next_sale, search_terms, ..InvoiceOptions::default() };
+    let record = match shop.create(NewInvoice { options, ..new }).await {
+        // The error itself advises a price in satoshis, which the keypad does not take.
+        Err(CreateError::Rate(_)) => {
+            let advice =
+                "the shop has no exchange rate at the moment: try again, or tell the owner";
+            return Err(OfficeError::invalid(advice));
+        }
+        created => created?,
+    };
+    shop.ledger().waiting.notify(crate::waiting::ANY_SALE);
     context.record("sale started", json!({ "invoice": record.id, "price": price })).await?;
-    Ok(Redirect::to(&shop.link(record.id)).into_response())
+    Ok(Redirect::to(&checkout_link(shop, record.id)).into_response())
 }

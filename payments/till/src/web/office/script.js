@@ -4,17 +4,21 @@ for (const field of document.querySelectorAll("input[data-zone]")) {
   if (field instanceof HTMLInputElement) field.value = Intl.DateTimeFormat().resolvedOptions().timeZone;
 }
 
-for (const button of document.querySelectorAll("[data-copy]")) {
-  const code = button.previousElementSibling;
-  if (!code) continue;
-  button.removeAttribute("hidden");
-  button.addEventListener("click", async () => {
-    // Without HTTPS a page has no clipboard, and the selection helps.
-    getSelection()?.selectAllChildren(code);
-    await navigator.clipboard?.writeText(code.textContent ?? "");
-    button.textContent = navigator.clipboard ? "Copied" : "Selected";
-  });
-}
+const showCopyButtons = () => {
+  for (const button of document.querySelectorAll("[data-copy]")) button.removeAttribute("hidden");
+};
+showCopyButtons();
+document.addEventListener("live:replaced", showCopyButtons);
+
+document.addEventListener("click", async ({ target }) => {
+  const button = target instanceof Element ? target.closest("[data-copy]") : null;
+  const code = button?.previousElementSibling;
+  if (!button || !code) return;
+  // Without HTTPS a page has no clipboard, and the selection helps.
+  getSelection()?.selectAllChildren(code);
+  await navigator.clipboard?.writeText(code.textContent ?? "");
+  button.textContent = navigator.clipboard ? "Copied" : "Selected";
+});
 
 for (const form of document.querySelectorAll("form[data-send]")) {
   if (form instanceof HTMLFormElement) form.submit();
@@ -78,13 +82,18 @@ const runPointOfSale = (form) => {
   };
 
   form.addEventListener("input", showTotal);
-  form.addEventListener("click", ({ target }) => {
+  let isFirstClick = true;
+  form.addEventListener("click", ({ target, detail }) => {
+    // The second half of a double tap on "Next sale" lands on this page.
+    const isLeftOver = isFirstClick && detail > 1;
+    isFirstClick = false;
+    if (isLeftOver) return;
     const button = target instanceof Element ? target.closest("button") : null;
     const { key, step } = button?.dataset ?? {};
     const count = button?.closest(".item")?.querySelector("input");
     if (count && step) count.value = String(Math.min(Number(count.max), Math.max(0, Number(count.value) + Number(step))));
     if (key === "") amount.value = amount.value.slice(0, -1);
-    const typed = (amount.value || (key === "." ? "0" : "")) + key;
+    const typed = (amount.value.replace(",", ".") || (key === "." ? "0" : "")) + key;
     if (key && (typed.split(".")[1] ?? "").length <= decimals && /^\d{1,12}\.?\d*$/.test(typed)) amount.value = typed;
     showTotal();
   });

@@ -55,11 +55,13 @@ impl Sessions {
     }
 
     /// Returns the session of a cookie, and prolongs it.
-    pub(super) fn find(&self, cookie: &str, now: u64) -> Option<Session> {
+    pub(super) fn find(&self, cookie: &str, now: u64, is_in_use: bool) -> Option<Session> {
         let mut all = self.0.lock();
         all.retain(|_, it| now < it.used_at + IDLE_TIMEOUT_S && now < it.started_at + MAX_AGE_S);
         let session = all.get_mut(&key(cookie))?;
-        session.used_at = now;
+        if is_in_use {
+            session.used_at = now;
+        }
         Some(session.clone())
     }
 

@@ -8,7 +8,10 @@ use rust_decimal::Decimal;
 use warpline_money::{Msat, Price, Unit};
 
 use super::context::{OfficeContext, OfficeError};
-use crate::{Shop, shop::sales};
+use crate::{
+    Shop,
+    shop::{order::Sum, sales},
+};
 
 /// An error as a sentence, with a capital letter and a full stop.
 pub(super) fn sentence(text: impl Display) -> String {
@@ -46,6 +49,10 @@ pub(super) fn price(price: Price) -> String {
 
 pub(super) fn satoshis(value: Msat) -> String {
     amount(Decimal::from(value.get()) / Decimal::ONE_THOUSAND, Unit::Satoshi)
+}
+
+pub(super) fn sum(sum: &Sum) -> String {
+    sum.describe(amount)
 }
 
 /// `one` or `many`, after the number.

@@ -17,7 +17,6 @@ use super::{
 };
 use crate::{
     Record, Shop, Transfer,
-    ledger::journal::{Entry, Source, Tag},
     ledger::{Cause, TransferOptions, payments::in_bitcoin},
     web::pages::qr,
 };
@@ -61,7 +60,7 @@ pub(super) fn table(
                         td { a href={ "/office/payouts/" (transfer.id) } { bdi { (title(context.shop(), transfer)?) } } }
                         td.soft { (text::time(context.shop(), transfer.created_at)) }
                         td { (badge(&transfer.state)) }
-                        td.number { (text::satoshis(transfer.amount)) }
+                        td.number { span.sum { (text::sum(&context.shop().sum_of(transfer)?)) } }
                     }
                 }
             }
@@ -104,11 +103,13 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
     let (shop, transfer) = (context.shop(), find(&context, &id)?);
     let pull = shop.pull(transfer.id)?;
     let invoice = transfer.invoice().or(pull.order.map(|it| it.0));
+    // The form stays as it was loaded, so an approval is for the receiver that the owner has seen.
+    let changes = format!("/office/changes/{}", transfer.id);
     let content = html! {
-        @if let Some(record) = invoice.map(|id| shop.get(id)).transpose()?.flatten() { (balance(&record, shop.journal()?.live(Tag::Invoice(record.id))?)) }
-        p.lead { span.figure { (text::satoshis(transfer.amount)) } " " (badge(&transfer.state)) }
+        @if let Some(record) = invoice.map(|id| shop.get(id)).transpose()?.flatten() { (balance(shop, &record)?) }
+        p #state.lead data-changes=(changes) { span.figure { (text::sum(&shop.sum_of(&transfer)?)) } " " (badge(&transfer.state)) }
         div.columns {
-            div {
+            div #facts data-changes=(changes) {
                 section.panel {
                     h2 { "Details" }
                     dl {
@@ -144,22 +145,21 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
 
 /// Compares what an invoice has received with the sum of its refunds, and warns if the refunds are
 /// larger.
-fn balance(record: &Record, booked: Vec<Entry>) -> Markup {
-    let payments = booked
-        .into_iter()
-        .map(|it| it.movement)
-        .filter(|it| it.source == Source::Invoice(record.id));
-    let arrived = payments.filter_map(|it| it.amount.bitcoin()).sum();
-    // A refund counts from its promise on, which is no movement.
-    let refunded = record.assigned.refunded;
-    html! {
+fn balance(shop: &Shop, record: &Record) -> Result<Markup, OfficeError> {
+    let order = shop.order_summary(record)?;
+    // A payment that is not final can still disappear.
+    let is_covered = record.assigned.refunded
+        <= record.invoice.final_payments(shop.height()).map(|it| it.amount).sum();
+    let refunds = [("Refunded", &order.returned), ("Being refunded", &order.returning)];
+    Ok(html! {
         @if record.has_bitcoin_price() && record.remittance.is_none() {
-            p.notice.bad[refunded > arrived] {
-                bdi { (invoices::title(record)) } " has paid " (text::satoshis(arrived)) ". All its refunds together take " (text::satoshis(refunded)) "."
-                @if refunded > arrived { " That is more than it has paid. Look for an earlier refund." }
+            p.notice.bad[!is_covered] {
+                bdi { (invoices::title(record)) } " has paid " (text::sum(&order.paid)) "."
+                @for (name, sum) in refunds { @if !sum.is_zero() { " " (name) ": " (text::sum(sum)) "." } }
+                @if !is_covered { " That is more than its final payments. Look for an earlier refund." }
             }
         }
-    }
+    })
 }
 
 /// Detects a stale form: a customer can name another receiver while the page is open.

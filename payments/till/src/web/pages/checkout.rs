@@ -16,10 +16,10 @@ use super::{
     frame::{Page, StatusIcon, fact, identifier, outcome},
     id,
     language::Language,
-    methods, receipt,
+    methods, order, receipt,
     top_up::{self, RejectedAmount},
 };
-use crate::{InvoiceId, IssuedOffer, Record, options::Method};
+use crate::{InvoiceId, IssuedOffer, Record, options::Method, shop::order::OrderSummary};
 
 pub(super) async fn show(
     context: PageContext,
@@ -27,7 +27,7 @@ pub(super) async fn show(
 ) -> Result<Response, PageError> {
     let record =
         context.shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
-    Ok(page(context, &record, None))
+    page(context, &record, None)
 }
 
 /// `/i/ID/request`: the payment URIs on the page of an invoice, for wallets. A wallet on another site may read them.
@@ -78,46 +78,45 @@ pub(super) fn page(
     context: PageContext,
     record: &Record,
     refused: Option<&RejectedAmount>,
-) -> Response {
+) -> Result<Response, PageError> {
     let mut context = context.for_invoice(record);
     context.is_modal = context.parameter("view").is_some_and(|view| view == "modal");
     let (language, summary) = (context.language, context.shop.summary(record));
+    let order = context.shop.order_summary(record)?;
     let form = top_up::form(&context, record, &summary, refused);
     let content = html! {
-        @match summary.status {
+        @match order.status {
             Status::New if refused.is_some() && form.is_some() => {
                 (subject(language, record))
                 h2.amount { (price(language, record)) }
                 (form.clone().unwrap_or_default())
             }
-            Status::New => { (subject(language, record)) (pay(&context, record, &summary, form.as_ref())) }
+            Status::New => { (subject(language, record)) (pay(&context, record, &order, form.as_ref())) }
             Status::Processing => (confirming(language, record, &summary)),
-            Status::Settled => (settled(language, record, &summary)),
-            Status::Expired => (expired(language, record, &summary)),
-            Status::Invalid => {
-                (outcome(StatusIcon::Stopped, language.text("invoice.invalid")))
-                p.note { (language.text("invoice.ask")) }
-            }
+            _ if order.is_refunded => (refunded(language, &order)),
+            Status::Settled => (settled(language, record, &order)),
+            Status::Expired | Status::Invalid => (ended(language, &order)),
         }
-        (facts(language, record, summary.status))
-        (exit_links(&context, record, summary.status))
+        (order::refunds(language, &order))
+        (facts(language, record, order.status))
+        (exit_links(&context, record, &order))
     };
-    let is_waiting = matches!(summary.status, Status::New | Status::Processing);
+    let has_form = form.is_some()
+        && record.requests.is_empty()
+        && matches!(methods::wanted(&context, record), None | Some(Method::Lightning));
     // In a modal, the web shop's own script redirects.
     let redirects =
         record.options.redirects && summary.status == Status::Settled && !context.is_modal;
     let page = Page {
         title: price(language, record),
         // A live update would remove the form's error message.
-        live: (is_waiting && refused.is_none()).then(|| format!("/i/{}", record.id)),
-        has_form: form.is_some()
-            && record.requests.is_empty()
-            && matches!(methods::wanted(&context, record), None | Some(Method::Lightning)),
+        live: refused.is_none().then(|| format!("/i/{}", record.id)),
+        reloads: refused.is_none() && !has_form && order.status != Status::Settled,
         redirect: record.redirect().filter(|_| redirects),
         invoice: Some((record.id.to_string(), format!("{:?}", summary.status))),
     };
-    (context.is_modal.then_some(Extension(Frameable)), page.show(&context, &content))
-        .into_response()
+    let frameable = context.is_modal.then_some(Extension(Frameable));
+    Ok((frameable, page.show(&context, &content)).into_response())
 }
 
 fn price(language: &Language, record: &Record) -> String {
@@ -145,7 +144,7 @@ fn subject(language: &Language, record: &Record) -> Markup {
 pub(super) fn pay(
     context: &PageContext,
     record: &Record,
-    summary: &Summary,
+    order: &OrderSummary,
     form: Option<&Markup>,
 ) -> Markup {
     let language = context.language;
@@ -153,13 +152,17 @@ pub(super) fn pay(
     let is_in_sat = record.price.unit() == Unit::Satoshi;
     html! {
         h2.amount { (price(language, record)) }
-        @if summary.paid > Msat::ZERO {
-            @let (paid, due) = (part(language, record, summary.paid), part(language, record, summary.due));
+        @if order.has_lost_payment { p.notice { (language.text("invoice.lost")) } }
+        @if !order.paid.is_zero() && is_over {
+            p.notice { (language.fill("invoice.late", &[("amount", &language.sum(&order.paid))])) }
+        } @else if !order.paid.is_zero() {
+            @let paid = part(language, record, record.total_received());
+            @let due = part(language, record, order.due);
             p.notice { (language.fill("pay.rest", &[("paid", &paid), ("due", &due)])) }
         } @else if !is_in_sat && record.has_bitcoin_price() && !record.awaits_amount() {
-            p.soft { (language.sat(summary.due)) }
+            p.soft { (language.sat(order.due)) }
         }
-        @match methods::show(context, record, summary, form) {
+        @match methods::show(context, record, order.due, form) {
             Some(method_tabs) => { (methods::deadline(context, record)) (method_tabs) }
             None if is_over => p.notice { (language.text("pay.over")) },
             None => p.notice data-retry { (language.text("pay.retry")) },
@@ -197,26 +200,42 @@ pub(super) fn confirming(language: &Language, record: &Record, summary: &Summary
     }
 }
 
-fn settled(language: &Language, record: &Record, summary: &Summary) -> Markup {
+fn settled(language: &Language, record: &Record, order: &OrderSummary) -> Markup {
     html! {
         (outcome(StatusIcon::Done, language.text("invoice.paid")))
         p.amount { (language.price(record.price)) }
         @for payment in receipt::payments(record) { p.soft { (receipt::payment(language, payment)) } }
-        @if summary.overpaid > Msat::ZERO {
-            @let amount = part(language, record, summary.overpaid);
+        @if order.excess > Msat::ZERO {
+            @let amount = part(language, record, order.excess);
             p.notice { (language.fill("invoice.overpaid", &[("amount", &amount)])) }
         }
     }
 }
 
-fn expired(language: &Language, record: &Record, summary: &Summary) -> Markup {
-    let arrived = summary.paid.plus(summary.paid_late);
+fn refunded(language: &Language, order: &OrderSummary) -> Markup {
+    let has_left = order.returning.is_zero();
+    let (headline, text) = match has_left {
+        true => ("order.returned", "invoice.returned"),
+        false => ("order.returning", "invoice.returning"),
+    };
+    html! { (outcome(StatusIcon::Back, language.text(headline))) p.note { (language.text(text)) } }
+}
+
+/// An invoice that has ended without a sale.
+fn ended(language: &Language, order: &OrderSummary) -> Markup {
+    let (icon, headline, if_paid, if_unpaid) = match order.status {
+        Status::Expired => {
+            (StatusIcon::Expired, "invoice.expired", "invoice.late", "invoice.unpaid")
+        }
+        _ => (StatusIcon::Stopped, "invoice.invalid", "invoice.kept", "invoice.ask"),
+    };
     html! {
-        (outcome(StatusIcon::Expired, language.text("invoice.expired")))
-        @if arrived > Msat::ZERO {
-            p.notice { (language.fill("invoice.late", &[("amount", &part(language, record, arrived))])) }
+        (outcome(icon, language.text(headline)))
+        @if order.has_lost_payment { p.notice { (language.text("invoice.lost")) } }
+        @if order.paid.is_zero() {
+            p.note { (language.text(if_unpaid)) }
         } @else {
-            p.note { (language.text("invoice.unpaid")) }
+            p.notice { (language.fill(if_paid, &[("amount", &language.sum(&order.paid))])) }
         }
     }
 }
@@ -232,6 +251,7 @@ fn facts(language: &Language, record: &Record, status: Status) -> Markup {
                 @if let Some(order) = record.order_id() { (fact(language.text("fact.order"), &order)) }
                 (identifier(language, record.id))
             }
+            @if let Some(tip) = receipt::tip(language, record) { (fact(language.text("fact.tip"), &tip)) }
             @if is_over {
                 (fact(language.text("receipt.total"), &price(language, record)))
             } @else if is_open || receipt::is_paid_in_bitcoin(record) {
@@ -242,9 +262,12 @@ fn facts(language: &Language, record: &Record, status: Status) -> Markup {
 }
 
 /// The links that leave the page. At a point of sale, the next sale comes first and has the focus.
-fn exit_links(context: &PageContext, record: &Record, status: Status) -> Markup {
-    let (language, is_open) = (context.language, status == Status::New);
-    let next_sale = record.options.next_sale.as_ref();
+fn exit_links(context: &PageContext, record: &Record, order: &OrderSummary) -> Markup {
+    let (language, is_open) = (context.language, order.status == Status::New);
+    let next_sale = record.options.next_sale.as_ref().filter(|_| context.is_at_counter());
+    let is_over = matches!(order.status, Status::Expired | Status::Invalid);
+    // While the invoice has money, its link leads back to it.
+    let can_repeat = is_over && (order.paid.is_zero() || order.is_refunded);
     html! {
         @if let Some(url) = next_sale {
             a #next.button.primary[!is_open] href=(url) autofocus[!is_open] { (language.text("invoice.next")) }
@@ -254,8 +277,11 @@ fn exit_links(context: &PageContext, record: &Record, status: Status) -> Markup 
                 (language.text("invoice.back"))
             }
         }
-        @if receipt::exists(record, status) {
-            a #receipt.button href=(context.link(&format!("/i/{}/receipt", record.id)))
+        @if can_repeat && let Some(link) = record.options.payment_link {
+            a #again.button.primary href=(context.link(&format!("/link/{link}"))) { (language.text("invoice.again")) }
+        }
+        @if receipt::exists(record, order.status) {
+            a #receipt.button href=(context.link_in_view(&format!("/i/{}/receipt", record.id)))
                 target=[context.is_modal.then_some("_blank")] { (language.text("receipt.title")) }
         }
     }

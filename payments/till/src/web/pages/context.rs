@@ -60,6 +60,19 @@ impl PageContext {
         link
     }
 
+    /// Whether the page is on the screen of the point of sale, and not on the customer's.
+    pub(super) fn is_at_counter(&self) -> bool {
+        self.parameter("view").is_some_and(|view| view == "counter")
+    }
+
+    /// A [`link`](Self::link) that stays at the counter.
+    pub(super) fn link_in_view(&self, path: &str) -> String {
+        match self.is_at_counter() {
+            true => self.link(&format!("{path}?view=counter")),
+            false => self.link(path),
+        }
+    }
+
     /// The query of this page with other values for some parameters. It starts with `?`.
     pub(super) fn query_with(&self, changes: &[(&str, &str)]) -> String {
         let mut query = form_urlencoded::Serializer::new(String::new());

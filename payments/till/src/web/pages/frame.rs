@@ -23,10 +23,11 @@ const MAX_WHOLE: usize = 66;
 pub(super) struct Page {
     /// Follows the shop's name in the title of the window.
     pub(super) title: String,
-    /// The path whose `/changes` streams live updates; `None` for a static page.
+    /// The path of the page's subject, whose `/changes` streams live updates. A page follows its subject in each state,
+    /// because money can arrive or return at any time.
     pub(super) live: Option<String>,
-    /// Whether the page has a form, which a reload would empty.
-    pub(super) has_form: bool,
+    /// Whether the page loads itself again in a browser without scripts. That would empty a form, and disturb a reader.
+    pub(super) reloads: bool,
     /// The target of an automatic redirect.
     pub(super) redirect: Option<String>,
     /// The identifier and the status of the invoice.
@@ -44,7 +45,7 @@ impl Page {
         let changes = self.live.as_ref().map(|path| format!("{base}{path}/changes"));
         let refresh = match &self.redirect {
             Some(url) => Some(format!("{REDIRECT_S}; url={url}")),
-            None => (self.live.is_some() && !self.has_form).then(|| RELOAD_S.to_string()),
+            None => self.reloads.then(|| RELOAD_S.to_string()),
         };
         let (invoice, status) = self.invoice.clone().unzip();
         let page = html! {
@@ -68,7 +69,8 @@ impl Page {
                             }
                         }
                     }
-                    main data-changes=[changes] data-invoice=[invoice] data-status=[status]
+                    p #offline.notice aria-live="assertive" data-text=(language.text("page.offline")) {}
+                    main #page data-changes=[changes] data-invoice=[invoice] data-status=[status]
                         data-redirect=[&self.redirect] { (content) }
                     (language_switch(context))
                     p #news role="status" {}

@@ -125,7 +125,12 @@ pub(crate) async fn withdraw(
     if let Some(invoice) = field(query.unwrap_or_default().as_bytes(), "pr") {
         return match shop.take_refund(key, &invoice, Map::new()).await {
             Ok(true) => json_response(json!({ "status": "OK" })),
-            Ok(false) => error_response("this refund was taken already"),
+            Ok(false) => match shop.refund(key).ok().flatten().map(|it| it.state) {
+                Some(TransferState::Open { problem, .. }) => error_response(
+                    problem.as_deref().unwrap_or("the shop cannot read this invoice"),
+                ),
+                _ => error_response("this refund was taken already"),
+            },
             Err(_) => error_response("the shop has a problem: try again later"),
         };
     }

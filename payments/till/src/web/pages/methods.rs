@@ -2,7 +2,7 @@
 //! and copyable fields of the selected one.
 
 use maud::{Markup, html};
-use warpline_money::{Msat, Summary};
+use warpline_money::Msat;
 
 use super::{
     context::PageContext,
@@ -11,7 +11,7 @@ use super::{
     qr,
     signed::Terms,
 };
-use crate::{Links, Record, options::Method};
+use crate::{Links, Record, options::Method, shop::links::on_chain};
 
 /// A payment method, with its link for wallets.
 struct MethodTab<'r> {
@@ -62,7 +62,7 @@ pub(super) fn wanted(context: &PageContext, record: &Record) -> Option<Method> {
 pub(super) fn show(
     context: &PageContext,
     record: &Record,
-    summary: &Summary,
+    due: Msat,
     form: Option<&Markup>,
 ) -> Option<Markup> {
     let (language, links) = (context.language, context.shop.links(record));
@@ -103,7 +103,7 @@ pub(super) fn show(
                 (language.text("pay.open"))
             }
         }
-        (texts(context, record, summary, &links, chosen.method))
+        (texts(context, record, due, &links, chosen.method))
     })
 }
 
@@ -111,7 +111,7 @@ pub(super) fn show(
 fn texts(
     context: &PageContext,
     record: &Record,
-    summary: &Summary,
+    due: Msat,
     links: &Links,
     method: Option<Method>,
 ) -> Markup {
@@ -125,8 +125,10 @@ fn texts(
         @if let Some(address) = record.address.as_ref().filter(|_| shows(Method::Bitcoin)) {
             (copy(language, "pay.address", &address.assume_checked_ref().to_string()))
             @if method.is_some() && !record.awaits_amount() {
-                @let due = Msat::from_sat(summary.due.sat_ceil()).in_bitcoin();
-                (copy(language, "pay.amount", &padded(due, BITCOIN_DECIMALS).to_string()))
+                (copy(language, "pay.amount", &padded(on_chain(due).in_bitcoin(), BITCOIN_DECIMALS).to_string()))
+            }
+            @if on_chain(due).sat_ceil() > due.sat_ceil() {
+                p.hint { (language.fill("pay.dust", &[("amount", &language.sat(on_chain(due)))])) }
             }
         }
         @if let Some(account) = record.account.filter(|_| method == Some(Method::Coins)) {
@@ -137,7 +139,7 @@ fn texts(
             p.note { (language.text("pay.confidential")) }
             (copy(language, "pay.link", &context.shop.link(record.id)))
         } @else if let Some(offer) = offer {
-            @let amount = language.issued(offer.due(&record.invoice.terms, summary.due));
+            @let amount = language.issued(offer.due(&record.invoice.terms, due));
             @let chain = offer.chain_id.to_string();
             p.note { (language.fill("pay.issued", &[("amount", &amount), ("name", &offer.name), ("chain", &chain)])) }
             (copy(language, "pay.account", &offer.address.to_string()))

@@ -16,7 +16,7 @@ use super::{
     frame::{self, Page, fact, identifier},
     id,
     language::Language,
-    qr,
+    order, qr,
 };
 use crate::{Record, ledger::payments::payment_id};
 
@@ -30,7 +30,8 @@ pub(super) async fn show(
 ) -> Result<Response, PageError> {
     let record = context.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
     let context = context.for_invoice(&record);
-    match context.shop.summary(&record).status {
+    let order = context.shop.order_summary(&record)?;
+    match order.status {
         status if exists(&record, status) => {}
         Status::Settled => return Err(PageError::NotFound),
         _ => return Ok(frame::error(&context, StatusCode::NOT_FOUND, "receipt.none")),
@@ -51,6 +52,7 @@ pub(super) async fn show(
                 @if let Some(text) = description(&record) { (fact(language.text("fact.item"), text)) }
             }
             (sale(language, &record))
+            (order::refunds(language, &order))
             dl { @if is_paid_in_bitcoin(&record) { (conversion(language, &record)) } }
             @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
                 p.payment { (payment(language, it)) code { (payment_id(&it.source)) } }
@@ -61,22 +63,39 @@ pub(super) async fn show(
             }
         }
         button #print.button.primary type="button" { (language.text("receipt.print")) }
-        @if let Some(url) = &record.options.next_sale { a.button href=(url) { (language.text("invoice.next")) } }
-        a.button href=(context.link(&format!("/i/{}", record.id))) { (language.text("receipt.back")) }
+        @if context.is_at_counter() && let Some(url) = &record.options.next_sale {
+            a.button href=(url) { (language.text("invoice.next")) }
+        }
+        a.button href=(context.link_in_view(&format!("/i/{}", record.id))) { (language.text("receipt.back")) }
     };
-    Ok(Page::titled(language.text("receipt.title")).show(&context, &content))
+    let live = Some(format!("/i/{}", record.id));
+    Ok(Page { live, ..Page::titled(language.text("receipt.title")) }.show(&context, &content))
+}
+
+fn pos_data(record: &Record) -> Value {
+    match record.metadata.get("posData") {
+        // Older clients of BTCPay Server send JSON in a string.
+        Some(Value::String(text)) => text.parse().unwrap_or_default(),
+        data => data.cloned().unwrap_or_default(),
+    }
+}
+
+/// A number that can be a part of the invoice's price.
+fn part_of(record: &Record, value: &Value) -> Option<Decimal> {
+    number(value).filter(|it| *it > Decimal::ZERO && *it <= record.price.amount())
+}
+
+/// The tip in the price, if it has one.
+pub(super) fn tip(language: &Language, record: &Record) -> Option<String> {
+    Some(money(language, part_of(record, &pos_data(record)["tip"])?, record.price.unit()))
 }
 
 /// The lines of the cart, the tip, the total and the taxes in it.
 fn sale(language: &Language, record: &Record) -> Markup {
-    let (total, unit) = (record.price.amount(), record.price.unit());
-    let data = match record.metadata.get("posData") {
-        // Older clients of BTCPay Server send JSON in a string.
-        Some(Value::String(text)) => text.parse().unwrap_or_default(),
-        data => data.cloned().unwrap_or_default(),
-    };
+    let unit = record.price.unit();
+    let data = pos_data(record);
     let list = |name: &str| data[name].as_array().into_iter().flatten();
-    let part = |value: &Value| number(value).filter(|it| *it > Decimal::ZERO && *it <= total);
+    let part = |value: &Value| part_of(record, value);
     let taxes =
         list("taxes").filter_map(|it| Some((number(&it["percent"])?, part(&it["amount"])?)));
     let taxes: Vec<_> = taxes.collect();
@@ -87,7 +106,7 @@ fn sale(language: &Language, record: &Record) -> Markup {
     html! {
         dl.sale {
             @for it in list("cart") { @if let Some(line) = line(language, it, unit) { (line) } }
-            @if let Some(tip) = part(&data["tip"]) { (fact(language.text("receipt.tip"), &money(tip))) }
+            @if let Some(tip) = tip(language, record) { (fact(language.text("receipt.tip"), &tip)) }
             div.total { dt { (language.text("receipt.total")) } dd { (language.price(record.price)) } }
             @if let Some(less) = accepted(record) { (fact(language.text("receipt.accepted"), &language.price(less))) }
         }

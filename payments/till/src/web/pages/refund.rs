@@ -2,7 +2,7 @@
 
 use axum::{
     extract::{Path, RawForm, State},
-    response::{Redirect, Response},
+    response::{IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value};
@@ -27,7 +27,12 @@ pub(super) async fn show(
     context: PageContext,
     Path(key): Path<String>,
 ) -> Result<Response, PageError> {
-    let (key, refund) = find(&context.shop, &key)?;
+    page(context, &key, "")
+}
+
+/// `typed` is a destination that the shop has just refused.
+fn page(context: PageContext, key: &str, typed: &str) -> Result<Response, PageError> {
+    let (key, refund) = find(&context.shop, key)?;
     let record = refund.invoice().map(|id| context.shop.get(id)).transpose()?.flatten();
     let context = match &record {
         Some(record) => context.for_invoice(record),
@@ -44,7 +49,7 @@ pub(super) async fn show(
         @if let TransferState::Open { .. } = &refund.state {
             h2.subject { (language.text("refund.title")) }
             (amount)
-            (render_form(&context, key, &pull, problem.as_ref()))
+            (render_form(&context, key, &pull, typed, problem.as_ref()))
         } @else {
             @let (status_icon, headline, text) = progress(&refund.state);
             (outcome(status_icon, language.text(headline)))
@@ -58,12 +63,9 @@ pub(super) async fn show(
             @if let Some(order) = record.and_then(|it| it.order_id()) { (fact(language.text("fact.order"), &order)) }
         }
     };
-    let has_form = matches!(refund.state, TransferState::Open { .. });
-    let is_held = matches!(refund.state, TransferState::Held { .. });
-    // A wallet can claim an open refund by LNURL-withdraw while the page is shown.
-    let is_live = refund.state.is_under_way() || is_held || has_form;
-    let live = is_live.then(|| format!("/refund/{key}"));
-    Ok(Page { live, has_form, ..Page::titled(language.text("refund.title")) }
+    let reloads = !matches!(refund.state, TransferState::Open { .. } | TransferState::Sent { .. });
+    let live = Some(format!("/refund/{key}"));
+    Ok(Page { live, reloads, ..Page::titled(language.text("refund.title")) }
         .show(&context, &content))
 }
 
@@ -72,16 +74,18 @@ pub(super) async fn take(
     context: PageContext,
     Path(key): Path<String>,
     RawForm(form): RawForm,
-) -> Result<Redirect, PageError> {
+) -> Result<Response, PageError> {
     let (key, _) = find(&context.shop, &key)?;
     let mut fields: Map<_, _> = form_urlencoded::parse(&form)
         .map(|(name, value)| (name.into_owned(), Value::from(value.into_owned())))
         .collect();
     let to = fields.remove("to");
     let to = to.as_ref().and_then(Value::as_str).unwrap_or_default();
-    // If the refund was taken meanwhile, the page says so.
-    context.shop.take_refund(key, to, fields).await?;
-    Ok(Redirect::to(&context.link(&format!("/refund/{key}"))))
+    if context.shop.take_refund(key, to, fields).await? {
+        return Ok(Redirect::to(&context.link(&format!("/refund/{key}"))).into_response());
+    }
+    // The page says what is wrong, or that the refund was taken meanwhile.
+    page(context, &key.to_string(), to)
 }
 
 /// Sends an event for each change of a refund.
@@ -124,6 +128,7 @@ fn render_form(
     context: &PageContext,
     key: RefundKey,
     pull: &PullTerms,
+    typed: &str,
     problem: Option<&Problem>,
 ) -> Markup {
     let (shop, language) = (&context.shop, context.language);
@@ -142,7 +147,7 @@ fn render_form(
         @if pull.needs_approval { p.notice { (language.text("refund.approval")) } }
         form method="post" {
             label for="to" { (label) }
-            input #to name="to" autocomplete="off" autocapitalize="none" spellcheck="false" required
+            input #to name="to" value=(typed) autocomplete="off" autocapitalize="none" spellcheck="false" required
                 autofocus[problem.is_some()] aria-describedby=[problem.map(|_| "problem")];
             @if let Some(problem) = problem { (frame::problem(&language.problem(problem))) }
             @if shop.config().policy.is_some() {

@@ -14,7 +14,7 @@ use axum::{
 };
 use maud::{Markup, html};
 use rust_decimal::Decimal;
-use warpline_money::{Currency, Msat, Status, TransferState, Unit};
+use warpline_money::{Currency, Status, TransferState, Unit};
 
 use super::{
     PageError, Pages,
@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     BankReceiver, CreateError, MarketRate, Problem, Quote, QuoteError, QuoteId, Receiver, Record,
-    Remittance, Transfer, TransferKind,
+    Remittance, Transfer, TransferKind, shop::order::OrderSummary,
 };
 
 /// What a customer has typed into the form.
@@ -173,8 +173,9 @@ pub(super) async fn show(
     if let Some(record) = shop.remittance(key)? {
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
-        let transfers = shop.transfers_of(record.id)?;
-        let sent = transfers.iter().find(|it| matches!(it.kind, TransferKind::Remittance { .. }));
+        let order = shop.order_summary(&record)?;
+        let sent =
+            order.transfers.iter().find(|it| matches!(it.kind, TransferKind::Remittance { .. }));
         let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
         let problem = sent.map(|it| shop.ledger().problem(it)).transpose()?.flatten();
         let delivery_status = sent.map(|it| {
@@ -186,12 +187,12 @@ pub(super) async fn show(
                 problem.as_ref(),
             )
         });
-        return Ok(progress(&context, &record, remittance, delivery_status, &transfers));
+        return Ok(progress(&context, &record, remittance, delivery_status, &order));
     }
     let quote = shop.open_quote(key).filter(|quote| shop.now().time <= quote.expires_at);
     Ok(match quote {
         Some(quote) => offer(&context, &quote),
-        None => error_page(&context, &QuoteError::Late, key),
+        None => error_page(&context, &QuoteError::Late),
     })
 }
 
@@ -202,8 +203,9 @@ pub(super) async fn take(
 ) -> Result<Response, PageError> {
     let key = id(&text)?;
     Ok(match context.shop.take_quote(key).await {
-        Ok(_) => Redirect::to(&link(&context, key)).into_response(),
-        Err(error) => error_page(&context, &error, key),
+        // A second tap finds the quote used.
+        Ok(_) | Err(QuoteError::Used) => Redirect::to(&link(&context, key)).into_response(),
+        Err(error) => error_page(&context, &error),
     })
 }
 
@@ -217,19 +219,15 @@ pub(super) async fn changes(
 }
 
 /// Explains why a quote cannot be taken.
-fn error_page(context: &PageContext, error: &QuoteError, key: QuoteId) -> Response {
+fn error_page(context: &PageContext, error: &QuoteError) -> Response {
     if let QuoteError::Create(error) = error {
         tracing::error!(%error, "a customer cannot send money");
     }
     let language = context.language;
-    let (link, name) = match error {
-        QuoteError::Used => (link(context, key), language.text("remit.follow")),
-        _ => (context.link("/remit"), language.text("remit.again")),
-    };
     let content = html! {
         (outcome(StatusIcon::Stopped, language.text("error.title")))
         p.note { (language.no_quote(error)) }
-        a.button.primary href=(link) { (name) }
+        a.button.primary href=(context.link("/remit")) { (language.text("remit.again")) }
     };
     (status(error), Page::titled(language.text("remit.title")).show(context, &content))
         .into_response()
@@ -284,7 +282,7 @@ fn offer(context: &PageContext, quote: &Quote) -> Response {
 
 fn rate(language: &Language, MarketRate { rate, sources }: &MarketRate) -> Markup {
     let name = match sources.len() {
-        0 => "1 BTC".to_owned(),
+        0 | 1 => "1 BTC".to_owned(),
         count => language.fill("remit.median", &[("count", &count.to_string())]),
     };
     html! { div { dt title=(sources.join(", ")) { (name) } dd { (language.rate(*rate)) } } }
@@ -296,24 +294,17 @@ fn progress(
     record: &Record,
     remittance: &Remittance,
     delivery_status: Option<Markup>,
-    transfers: &[Transfer],
+    order: &OrderSummary,
 ) -> Response {
     let (language, summary) = (context.language, context.shop.summary(record));
-    let is_open = matches!(summary.status, Status::New | Status::Processing);
-    let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
-    let is_waiting = is_open
-        || transfers.iter().any(|it| it.state.is_under_way())
-        // Money has arrived, but has no transfer yet. Keep the page live: the shop makes the refund
-        // within a second, or when the payment is final.
-        || (has_money && transfers.is_empty());
     let (amount, to) = (language.price(remittance.arrives()), short(&remittance.to));
     let content = html! {
         p.subject { (language.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
         @match (summary.status, delivery_status) {
-            (Status::New, _) => (pay(context, record, &summary, None)),
+            (Status::New, _) => (pay(context, record, order, None)),
             (Status::Processing, _) => (confirming(language, record, &summary)),
             (_, Some(delivery_status)) => (delivery_status),
-            (_, None) if has_money => {
+            (_, None) if !order.paid.is_zero() => {
                 (outcome(StatusIcon::Back, language.text("remit.unsent")))
                 p.note { (language.text("remit.short")) }
             }
@@ -323,10 +314,11 @@ fn progress(
                 a.button href=(context.link("/remit")) { (language.text("remit.again")) }
             }
         }
-        @for transfer in transfers { (refund(context, transfer)) }
+        @for transfer in &order.transfers { (refund(context, transfer)) }
     };
-    let live = is_waiting.then(|| format!("/remit/{}", remittance.key));
-    Page { live, ..Page::titled(language.text("remit.title")) }.show(context, &content)
+    let live = Some(format!("/remit/{}", remittance.key));
+    let reloads = order.forwarded.is_zero();
+    Page { live, reloads, ..Page::titled(language.text("remit.title")) }.show(context, &content)
 }
 
 /// The status of the transfer to the receiver. `paid` is the part of a payout that has reached the

@@ -20,6 +20,11 @@ use crate::{CreateError, Lightning, NewInvoice};
 
 /// The form for an amount.
 pub(super) async fn form(context: PageContext) -> Response {
+    let shop = &context.shop;
+    // An anonymous payer gets no address, so only these two can pay.
+    if !shop.has_lightning() && shop.config().issued.is_empty() {
+        return frame::error(&context, StatusCode::NOT_FOUND, "error.lightning");
+    }
     page(&context, "", None)
 }
 

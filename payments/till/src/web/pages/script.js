@@ -1,31 +1,13 @@
-// Shows changes at once, counts down the time, copies texts for wallets, and talks to the web shop around a modal.
+// Announces changes, counts down the time, copies texts for wallets, and talks to the web shop around a modal.
 // All texts come from the page, so they are in its language.
 
-const RETRY_MS = 5000;
 const REDIRECT_MS = 3000;
 const COPIED_MS = 2000;
 
 const isModal = document.documentElement.classList.contains("modal");
 let main = /** @type {HTMLElement} */ (document.querySelector("main"));
-/** The content of the page as the shop has sent it. */
-let shown = content(main);
 /** When the countdown ends, on this device's clock. */
 let end = deadline(main);
-/** The number of the newest request for the page. */
-let requests = 0;
-let retry = 0;
-/** @type {EventSource | undefined} */
-let changes;
-
-/**
- * The markup without the countdown, which differs in each answer.
- * @param {HTMLElement} element
- */
-function content(element) {
-  const copy = /** @type {HTMLElement} */ (element.cloneNode(true));
-  copy.querySelector("[data-left]")?.remove();
-  return copy.outerHTML;
-}
 
 /** @param {HTMLElement} element */
 function deadline(element) {
@@ -53,56 +35,20 @@ function tellStatus() {
   tell({ invoiceId: main.dataset.invoice, status: main.dataset.status });
 }
 
-/**
- * Shows new content. The focus and the typed texts stay.
- * @param {HTMLElement} next
- */
-function replace(next) {
-  const [old, focus] = [main, document.activeElement?.id];
-  shown = content(next);
-  old.replaceWith(next);
-  main = next;
-  for (const field of old.querySelectorAll("input")) {
-    const same = document.getElementById(field.id);
-    if (same instanceof HTMLInputElement && field.value !== field.defaultValue) same.value = field.value;
-  }
-  const first = main.querySelector("[autofocus]");
-  (first instanceof HTMLElement ? first : document.getElementById(focus ?? ""))?.focus();
+/** @param {Event} event */
+const regionOf = (event) => /** @type {CustomEvent<HTMLElement>} */ (event).detail;
+
+document.addEventListener("live:loaded", (event) => (end = deadline(regionOf(event))));
+
+document.addEventListener("live:replaced", (event) => {
+  main = /** @type {HTMLElement} */ (document.querySelector("main"));
   announce((main.querySelector(".notice") ?? main.querySelector("h2"))?.textContent);
-  if (main.dataset.status !== old.dataset.status) tellStatus();
-  if (!main.dataset.changes) changes?.close();
+  if (main.dataset.status === regionOf(event).dataset.status) return;
+  tellStatus();
   // Only after a change, so that the browser's Back button can return to a paid invoice.
   const url = main.dataset.redirect;
   if (url) setTimeout(() => location.assign(url), REDIRECT_MS);
-}
-
-async function reload() {
-  const request = ++requests;
-  const text = await fetch(location.href)
-    .then((answer) => (answer.status < 500 ? answer.text() : ""))
-    .catch(() => "");
-  if (request !== requests) return;
-  const page = new DOMParser().parseFromString(text, "text/html");
-  const next = page.querySelector("main");
-  if (next) {
-    [document.title, end] = [page.title, deadline(next)];
-    if (content(next) !== shown) replace(next);
-  }
-  clearTimeout(retry);
-  if (!next || main.querySelector("[data-retry]")) retry = window.setTimeout(reload, RETRY_MS);
-}
-
-function listen() {
-  if (!main.dataset.changes) return;
-  const source = new EventSource(main.dataset.changes);
-  // A connection that was interrupted may have missed a change.
-  source.onopen = source.onmessage = reload;
-  // The browser gives up after an error of the proxy, as during a restart of the shop.
-  source.onerror = () => {
-    if (source.readyState === EventSource.CLOSED) setTimeout(() => reload().then(listen), RETRY_MS);
-  };
-  changes = source;
-}
+});
 
 function countDown() {
   if (end === undefined) return;
@@ -112,7 +58,7 @@ function countDown() {
   // The code must disappear when its time is over.
   if (Date.now() > end + 1000) {
     end = undefined;
-    reload();
+    document.dispatchEvent(new Event("live:reload"));
   }
 }
 
@@ -144,6 +90,5 @@ document.addEventListener("keydown", ({ key }) => {
 });
 
 setInterval(countDown, 500);
-listen();
 tell("loaded");
 if (main.dataset.status !== "New") tellStatus();

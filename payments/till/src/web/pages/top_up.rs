@@ -76,6 +76,6 @@ pub(super) async fn choose(
             Err(AmountRefusal::NoLightning) => language.text("amount.no_lightning").to_owned(),
         },
     };
-    let page = checkout::page(context, &record, Some(&RejectedAmount { typed, problem }));
+    let page = checkout::page(context, &record, Some(&RejectedAmount { typed, problem }))?;
     Ok((StatusCode::UNPROCESSABLE_ENTITY, page).into_response())
 }

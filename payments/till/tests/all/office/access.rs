@@ -17,8 +17,15 @@ const FOR_VISITORS: [&str; 6] = [
     "/office/icon.svg",
 ];
 /// The routes that the staff can use. All others must refuse it. The last one finds no page.
-const FOR_STAFF: [&str; 5] =
-    ["/office/", "/office/pos", "/office/account", "/office/logout", "/office/{}"];
+const FOR_STAFF: [&str; 7] = [
+    "/office/changes/{}",
+    "/office/pos/{}/cancel",
+    "/office/",
+    "/office/pos",
+    "/office/account",
+    "/office/logout",
+    "/office/{}",
+];
 
 /// The methods and the patterns of all routes of a router.
 fn routes(router: &axum::Router) -> Vec<(String, String)> {

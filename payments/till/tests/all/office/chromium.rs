@@ -177,7 +177,7 @@ impl Merchant {
         self.go("Accept the payment", "The invoice is settled");
         assert_eq!(world.status(late), "Settled");
 
-        self.choose("Another amount", ("The satoshis that arrived", 3));
+        self.choose("Another amount", ("The satoshis that arrived", 2));
         self.fill("Other amount in EUR", "5");
         self.go("Make the refund", "Link for the customer");
         world.waiting_refund(world.shop.transfers_of(late).unwrap().remove(0), CUSTOMER).await;

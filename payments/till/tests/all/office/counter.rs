@@ -15,8 +15,9 @@ fn add(owner: &mut Visitor, title: &str, price: &str, tax: &str) -> String {
     last.split('"').next().unwrap().to_owned()
 }
 
-fn sold(world: &World, reply: &Reply) -> Record {
+pub(super) fn sold(world: &World, reply: &Reply) -> Record {
     let id = reply.header("location").strip_prefix("https://shop.example/i/");
+    let id = id.and_then(|it| it.strip_suffix("?view=counter"));
     world.record(id.unwrap_or_else(|| panic!("{}", reply.text())).parse().unwrap())
 }
 

@@ -223,7 +223,7 @@ async fn a_refund_is_made_once_and_for_the_typed_amount() {
     }
     for _ in ["a click", "a second one"] {
         refund("other", "2,50 €")
-            .shows("5 000 sat Not claimed")
+            .shows("5 000 sat (2.50 EUR) Not claimed")
             .shows("https://shop.example/refund/");
     }
     assert_eq!(world.shop.transfers_of(id).unwrap().len(), 1);

@@ -62,9 +62,8 @@ impl Table {
                 let journal =
                     is_journal.then(|| journal_cells(&entry, price)).into_iter().flatten();
                 let tax = self.has_tax.then(|| tax_cells(&entry)).into_iter().flatten();
-                let _ = table.write_record(
-                    cells(&entry, price, is_journal).into_iter().chain(journal).chain(tax),
-                );
+                let _ =
+                    table.write_record(cells(&entry, price).into_iter().chain(journal).chain(tax));
             }
             Ok::<_, StoreError>(())
         };
@@ -128,14 +127,9 @@ fn moved(entry: &Entry, amount: Decimal) -> Decimal {
     if entry.role == Role::Movement { entry.signed(amount) } else { Decimal::ZERO }
 }
 
-fn cells(
-    entry: &Entry,
-    price: Option<(Currency, Decimal)>,
-    is_journal: bool,
-) -> [String; COLUMNS.len()] {
+fn cells(entry: &Entry, price: Option<(Currency, Decimal)>) -> [String; COLUMNS.len()] {
     let movement = &entry.movement;
     let [order, title] = [&movement.order, &movement.title].map(Option::as_deref);
-    let order = if is_journal { order.or(title) } else { title.or(order) };
     let satoshis = movement
         .amount
         .bitcoin()
@@ -143,7 +137,7 @@ fn cells(
     [
         timestamp(movement.at).to_string(),
         movement.document.clone(),
-        escape_formula(order.unwrap_or_default()),
+        escape_formula(order.or(title).unwrap_or_default()),
         movement.from.to_string(),
         movement.to.to_string(),
         text(satoshis.map(|it| moved(entry, it))),
