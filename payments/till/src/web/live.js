@@ -18,6 +18,8 @@
   const content = (region) => {
     const copy = /** @type {Element} */ (region.cloneNode(true));
     for (const part of copy.querySelectorAll("[data-left], [name=once]")) part.remove();
+    // The answer to a refused form has the typed text. Replacing it for that would disturb the user's correction.
+    for (const field of copy.querySelectorAll("input:not([readonly], [type=hidden])")) field.removeAttribute("value");
     return copy.outerHTML;
   };
 
