@@ -7,6 +7,7 @@ use warpline_testkit::Browser;
 use crate::dev::{ALICE, BOB, Dev};
 
 mod names;
+mod waits;
 
 /// The name that a hostile token says.
 const HOSTILE: &str = "<img src=x onerror=document.title=1>";

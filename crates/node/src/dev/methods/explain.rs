@@ -5,7 +5,7 @@
 //! a contract.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, HashSet},
     time::{Duration, Instant},
 };
 
@@ -60,7 +60,7 @@ struct Explanation {
     sequential_ms: f64,
     parallel_ms: f64,
     executions: Vec<Execution>,
-    /// What each transaction waits for, if it depends on an earlier one.
+    /// Each place at which a transaction waits for an earlier one.
     waits: Vec<Dependency>,
     /// The number of cores that the speed-ups assume.
     cores: usize,
@@ -153,7 +153,11 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     Bottleneck::mark_repaired(&mut bottlenecks, &with_repairs.repaired_places());
     let mut waits = Vec::new();
     for transaction in 0..dependencies.len() {
-        if let Some(need) = dependencies.needs(transaction).last() {
+        // A read can need each earlier credit of a balance. The last change of a place stands for all of them.
+        let mut places = HashSet::new();
+        let needs = dependencies.needs(transaction).iter().rev();
+        let last_changes: Vec<_> = needs.filter(|need| places.insert(need.place)).collect();
+        for need in last_changes.into_iter().rev() {
             let function = need.at.function;
             let place = names.place(need.place)?;
             let function = function.map(|it| names.function(it)).transpose()?;

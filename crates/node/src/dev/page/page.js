@@ -3,7 +3,7 @@
 const main = document.getElementById("main");
 const SVG = "http://www.w3.org/2000/svg";
 const ETHER = 10n ** 18n;
-/** Transactions of a block that are listed. */
+/** Transactions on one page of a block. */
 const MAX_LISTED = 200;
 
 /** Creates an element. Children are nodes or texts; attributes that are false or null are left out. */
@@ -112,7 +112,7 @@ function verdict({ threads, sequentialMs, parallelMs, waits, conflicts, bottlene
   const [worst] = bottlenecks;
   const causes = worst?.variables.map((it) => it.name) ?? [conflicts[0]?.place ?? waits[0].place];
   return [
-    `${waits.length} of ${count} transactions waited for an earlier one, mostly because of `,
+    `${new Set(waits.map((it) => it.transaction)).size} of ${count} transactions waited for an earlier one, mostly because of `,
     element("b", {}, causes.slice(0, 2).join(" and ")), causes.length > 2 && ` and ${causes.length - 2} more`, `. ${times}`,
     worst &&
       ` On ${cores} cores, the block could run ${speedup.toFixed(1)} times as fast as on one; without ${causes.length > 1 ? "these conflicts" : "this conflict"}, ${worst.after.toFixed(1)} times.`,
@@ -143,28 +143,40 @@ function execution(explained, count) {
 
 // ---- Pages ----
 
-async function transactions(block, explained) {
-  const all = block.transactions.slice(0, MAX_LISTED);
+/** The lines that say which earlier transactions of `block` one has waited for. */
+const waitLines = (block, waits) => waits.map(({ on, place }) =>
+  element("div", { class: "wrap" }, "for ", element("a", { href: `#/tx/${block.transactions[on].hash}` }, String(on)), `: ${place}`));
+
+/** Lists one page of a block's transactions. `view` is `all` or `waiting`, and the first `page` is 1. */
+async function transactions(block, explained, view = "all", page = 1) {
+  const waits = Map.groupBy(explained?.waits ?? [], (it) => it.transaction);
+  const chosen = block.transactions.filter((_, index) => view === "all" || waits.has(index));
+  const pages = Math.max(1, Math.ceil(chosen.length / MAX_LISTED));
+  if (!(page >= 1 && page <= pages)) throw new RpcError(`This list has ${plural(pages, "page")}.`);
+  const all = chosen.slice((page - 1) * MAX_LISTED, page * MAX_LISTED);
   await learn(all.map((it) => it.to));
   const [receipts, calls] = await askAll([
     ["eth_getBlockReceipts", block.number],
     ["warpline_describe", all.map(({ input }) => ({ input }))],
   ]);
-  const waits = new Map((explained?.waits ?? []).map((it) => [it.transaction, it]));
-  const rows = all.map((it, index) => {
-    const wait = waits.get(index);
+  const rows = all.map((it, row) => {
+    const index = Number(it.transactionIndex);
     const hasFailed = receipts[index].status === "0x0";
-    const what = calls[index]?.replace(/\(.*/s, "") ?? (it.input === "0x" ? "payment" : it.to ? it.input.slice(0, 10) : "creation");
+    const what = calls[row]?.replace(/\(.*/s, "") ?? (it.input === "0x" ? "payment" : it.to ? it.input.slice(0, 10) : "creation");
     return [
       String(index), transactionLink(it.hash), [element("span", { class: "name", title: what }, what), hasFailed && element("div", { class: "bad" }, "failed")],
       addressLink(it.from), addressLink(it.to), number(receipts[index].gasUsed),
-      wait ? element("div", { class: "wrap" }, `for ${wait.on}: ${wait.place}`) : element("span", { class: "faint" }, "–"),
+      waits.has(index) ? waitLines(block, waits.get(index)) : element("span", { class: "faint" }, explained ? "–" : "unknown"),
     ];
   });
-  const more = block.transactions.length - all.length;
+  const link = (text, path) => element("a", { href: `#/block/${Number(block.number)}/${path}` }, text);
+  const isLarge = block.transactions.length > MAX_LISTED;
   return element("section", {}, element("h2", {}, plural(block.transactions.length, "transaction")),
-    rows.length > 0 && table(["#", "Hash", "Call", "From", "To", "#Gas", "Waited"], rows),
-    more > 0 && element("p", { class: "faint" }, `${number(more)} more are not listed.`));
+    isLarge && element("p", { class: "buttons" },
+      element("span", { class: "faint" }, `Page ${page} of ${pages}`),
+      page > 1 && link("Earlier", `${view}/${page - 1}`), page < pages && link("Later", `${view}/${page + 1}`),
+      view === "all" ? waits.size > 0 && link(`Only the ${number(waits.size)} that waited`, "waiting") : link("All", "all")),
+    rows.length > 0 && table(["#", "Hash", "Call", "From", "To", "#Gas", "Waited"], rows));
 }
 
 /** The explanations of blocks, by hash. */
@@ -173,14 +185,15 @@ const explanations = new Map();
 async function readBlock(id) {
   const block = await ask("eth_getBlockByNumber", id, true);
   if (!block) throw new RpcError(`There is no block ${Number(id)}.`);
-  if (block.transactions.length > 0 && !explanations.has(block.hash)) {
+  if (block.transactions.length > 0 && !explanations.get(block.hash)) {
     const [explained] = await askAll([["warpline_explainBlock", block.number]], true);
     explanations.set(block.hash, explained);
   }
   return [block, explanations.get(block.hash)];
 }
 
-async function blockPage(id) {
+async function blockPage(id, view = "all", page = "1") {
+  if (!/^(\d{1,18}|0x[\da-f]{1,15})$/i.test(id)) throw new RpcError(`"${id}" is no block number, hash or address.`);
   const [block, explained] = await readBlock(hex(BigInt(id)));
   const number_ = Number(block.number);
   const details = list([
@@ -195,7 +208,7 @@ async function blockPage(id) {
     element("section", {}, element("h1", {}, `Block ${number_}`),
       element("p", {}, number_ > 0 && blockLink(number_ - 1), " · ", blockLink(number_ + 1)), details),
     explained && block.transactions.length > 0 && execution(explained, block.transactions.length),
-    await transactions(block, explained),
+    await transactions(block, explained, view, Number(page)),
   ];
 }
 
@@ -329,7 +342,9 @@ async function transactionPage(hash) {
     ["eth_getTransactionByHash", hash], ["eth_getTransactionReceipt", hash],
     tracer("callTracer"), tracer("prestateTracer", { diffMode: true }), ["warpline_explainTransaction", hash],
   ], true);
-  if (!transaction) throw new RpcError("There is no such transaction.");
+  if (!transaction) throw new RpcError("There is no transaction or block with this hash.");
+  const [block, ofBlock] = receipt ? await readBlock(receipt.blockNumber) : [];
+  const waits = ofBlock?.waits.filter((it) => it.transaction === Number(receipt.transactionIndex));
   const events = receipt?.logs ?? [];
   await learn([transaction.from, transaction.to, ...events.map((it) => it.address), ...Object.keys(diff?.post ?? {})]);
   const words = await ask("warpline_describe", [
@@ -337,11 +352,12 @@ async function transactionPage(hash) {
     ...events.map(({ address, topics, data }) => ({ address, topics, data })),
   ]);
   const [call, reason] = words;
-  const status = !receipt ? element("b", {}, "waits for a block")
+  const status = !receipt ? element("b", { "data-waits": "" }, "waits for a block")
     : receipt.status === "0x1" ? element("b", { class: "good" }, "succeeded")
       : element("b", { class: "bad" }, `failed: ${reason ?? root?.error ?? "no reason given"}`);
   const details = list([
     receipt && ["Block", [blockLink(receipt.blockNumber), `, transaction ${Number(receipt.transactionIndex)}`]],
+    receipt && ["Waited", !waits ? "unknown" : waits.length > 0 ? waitLines(block, waits) : "for no other transaction"],
     ["From", addressLink(transaction.from, true)],
     ["To", addressLink(transaction.to ?? receipt?.contractAddress, true)],
     transaction.value !== "0x0" && ["Value", ether(transaction.value)],
@@ -424,21 +440,36 @@ let shown = 0;
 /** Shows the page that the address names. A later call wins over an earlier one that takes longer. */
 async function show() {
   const turn = ++shown;
-  const [, kind, value] = location.hash.split("/");
+  const [, kind, ...values] = location.hash.split("/");
   let content;
   try {
-    content = await (PAGES[kind] ? PAGES[kind](decodeURIComponent(value)) : home());
+    content = await (PAGES[kind] ? PAGES[kind](...values.map(decodeURIComponent)) : home());
   } catch (error) {
-    content = [element("section", {}, element("p", { class: "bad" }, error.message))];
+    content = [element("section", {}, element("p", { class: "bad", "data-waits": "" }, error.message))];
   }
   if (turn === shown) main.replaceChildren(...content.flat(9).filter(Boolean));
 }
 
-document.getElementById("search").addEventListener("submit", (event) => {
+/** The path of the page for a pasted text: a hash or an address, also in a link, or a block's number or tag. */
+async function pathOf(text) {
+  const digits = /(?<![\da-f])(?:[\da-f]{64}|[\da-f]{40})(?![\da-f])/i.exec(text)?.[0];
+  if (digits?.length === 40) return `address/0x${digits}`;
+  const tag = /^(latest|earliest|safe|finalized)$/.exec(text.toLowerCase())?.[0];
+  if (digits || tag) {
+    const request = digits ? ["eth_getBlockByHash", `0x${digits}`, false] : ["eth_getBlockByNumber", tag, false];
+    // Without an answer, the next page shows the error.
+    const [block] = await askAll([request], true).catch(() => []);
+    if (block) return `block/${Number(block.number)}`;
+    if (digits) return `tx/0x${digits}`;
+  }
+  const numeral = text.replace(/^(block)?[\s#]*/i, "").replace(/(?<=\d)[,\s_](?=\d{3})/g, "");
+  return `block/${encodeURIComponent(numeral)}`;
+}
+
+document.getElementById("search").addEventListener("submit", async (event) => {
   event.preventDefault();
   const query = event.target.query.value.trim();
-  const kind = /^0x[0-9a-f]{64}$/i.test(query) ? "tx" : /^0x[0-9a-f]{40}$/i.test(query) ? "address" : "block";
-  if (query) location.hash = `#/${kind}/${encodeURIComponent(query.replaceAll(",", ""))}`;
+  if (query) location.hash = `#/${await pathOf(query)}`;
 });
 addEventListener("hashchange", () => {
   scrollTo(0, 0);
@@ -446,7 +477,7 @@ addEventListener("hashchange", () => {
 });
 
 let last = { number: 0 };
-/** Follows the chain. The start page shows each new block. */
+/** Follows the chain. The start page shows each new block, and any other page the end of its wait. */
 async function follow() {
   const label = document.getElementById("head");
   try {
@@ -454,7 +485,8 @@ async function follow() {
     label.textContent = `Chain ${BigInt(chain)} · block ${number(head.number)}`;
     // After a reset, an address can have another contract.
     if (Number(head.number) < Number(last.number)) names.clear();
-    if (head.hash !== last.hash && !location.hash.split("/")[1]) await show();
+    const isWaiting = !location.hash.split("/")[1] || main.querySelector("[data-waits]");
+    if (head.hash !== last.hash && isWaiting) await show();
     last = head;
   } catch {
     label.textContent = "The node does not answer.";
