@@ -332,8 +332,15 @@ impl Hub {
             return Err(HubError::Refused("the coins must be locked for 2 to 10 days"));
         }
         self.check_networks().await?;
-        if self.lightning.ldk().payment(&PaymentId(hash.0)).is_some() {
-            return Err(HubError::Refused("this invoice was paid before, or is being paid"));
+        // The node has one record for each hash, so the result of a second attempt could be taken for the first one's.
+        if let Some(earlier) = self.lightning.ldk().payment(&PaymentId(hash.0)) {
+            return Err(HubError::Refused(match earlier.status {
+                PaymentStatus::Failed => {
+                    "a payment of this invoice has failed: ask for a new invoice"
+                }
+                PaymentStatus::Pending => "another payment to this invoice is under way",
+                PaymentStatus::Succeeded => "this invoice was paid before",
+            }));
         }
         match self.update(move |swaps| insert_outgoing(swaps, send)).await? {
             true => Ok(()),

@@ -200,9 +200,13 @@ fn lock_briefly(visit: &Visit, account: usize, hash: B256) -> U256 {
 }
 
 fn gets_coins_back(visit: &Visit) -> U256 {
-    visit.pay(&unpayable(1), "");
+    let invoice = unpayable(1);
+    visit.pay(&invoice, "");
     assert_eq!(visit.value("For"), "<b>nothing</b>");
     let failed = confirm(visit, "Pay now", "the coins are in your account again");
+    visit.pay(&invoice, "");
+    visit.choose("Pay now");
+    visit.shows("ask for a new invoice");
     let locked = lock_briefly(visit, 0, B256::repeat_byte(9));
     visit.come_back();
     visit.choose("Take the coins back");
@@ -215,7 +219,20 @@ fn cancels(visit: &Visit) -> U256 {
     let to = crate::peg::world::wallet(0);
     let line = format!("withdraw peg.toml {to} 30000 --max-fee 1 --key {key} --rpc {rpc}");
     assert!(visit.command(&line).status.success());
-    visit.choose("Waits for the operators");
+    visit.shows("Waits for the operators");
+    visit.browser.run(
+        "window.working = fetch;
+        window.fetch = (url, ...rest) => url.startsWith('requests/') ? Promise.reject() : working(url, ...rest);
+        return import('./wallet/state.mjs').then(({ state, refresh }) => refresh().then(() => {
+            state.session.requests.clear();
+            state.session.tokens = [];
+            return refresh();
+        }))",
+    );
+    visit.shows("Test euro");
+    visit.choose("State unknown");
+    assert!(!visit.browser.wait_for("The operator has not said").contains("Cancel the withdrawal"));
+    visit.browser.run("window.fetch = working");
     visit.shows("A withdrawal needs a fee of");
     let requested = wei(&visit.value("Network fee"));
     visit.choose("Cancel the withdrawal");
@@ -246,6 +263,19 @@ fn borrows_and_repays(visit: &Visit) {
         [visit.value("Collateral"), visit.value("In your account")],
         ["500,000\u{a0}sat", "300.00\u{a0}USD"]
     );
+    visit.go("home");
+    visit.shows("Your debt");
+    // The demo's price does not fall, so the page's own copy does.
+    let warning = visit.browser.run(
+        "return import('./wallet/state.mjs').then(({ state, redraw }) => {
+            state.session.loan.price /= 2n;
+            redraw();
+            return document.querySelector('.notice.bad')?.textContent;
+        })",
+    );
+    assert!(warning.to_string().contains("80 % of your collateral"), "{warning}");
+    visit.go("borrow");
+    visit.shows("You owe");
     visit.choose("Everything");
     visit.choose("Review the repayment");
     visit.choose("Repay now");
@@ -312,10 +342,17 @@ fn commands_pay_the_shop_and_by_lightning(visit: &Visit) {
 fn a_browser_wallet_pays_once(visit: &Visit) {
     let (account, friend) = (Key::new(B256::with_last_byte(6)).address, visit.account(1));
     visit.demo.faucet("/coins", &json!({ "account": account, "amount_sat": 50_000 }));
-    let before = visit.funds(friend);
     visit.go("account");
     visit.choose("Test account 2");
     visit.shows("Activity");
+    visit.go("request");
+    visit.choose("Create the request");
+    visit.shows("Waiting for the payment");
+    visit.demo.faucet("/coins", &json!({ "account": friend, "amount_sat": 1 }));
+    visit.browser.run("window.isOld = true; location.reload()");
+    visit.browser.wait_until("return !window.isOld");
+    visit.shows("Check whether one is for this request");
+    let before = visit.funds(friend);
     visit.go("request");
     visit.enter("Amount", "777");
     visit.enter("Note", "Tea & 100% cake?");
@@ -350,6 +387,9 @@ fn its_key_reclaims_a_deposit(visit: &Visit) {
     visit.choose("Show my deposit address");
     let address = visit.value("Your bitcoin address");
     visit.demo.faucet("/bitcoin", &json!({ "address": address, "amount_sat": 15_000 }));
+    visit.shows("15,000 sat will not arrive");
+    visit.go("home");
+    visit.choose("Will not arrive: take it back");
     visit.shows("A deposit must have 20000 to");
     let (payment, to) = (visit.value("Payment"), crate::peg::world::wallet(1).to_string());
     let line = visit

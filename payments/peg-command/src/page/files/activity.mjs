@@ -56,6 +56,8 @@ const CALLS = [
 ];
 /** @type {Record<string, string | undefined>} */
 const REQUEST_STAGES = { open: "Waits for the operators", accepted: "Waits for Bitcoin", cancelled: "Cancelled" };
+/** The stage of an item whose state the page could not load. */
+export const UNKNOWN_STAGE = "State unknown";
 
 /** @param {Entry} entry */
 const knownCall = ({ kind, transaction }) =>
@@ -84,11 +86,9 @@ function describe(session, entry, label) {
   const loan = call?.name === "borrow(uint128)" ? session.loan : undefined;
   if (call) return { icon: call.icon, title: call.title, cash: loan && `+${formatToken(loan, first)}` };
   if (entry.withdrawal) {
-    return {
-      icon: "withdraw",
-      title: "Withdrawal",
-      stage: REQUEST_STAGES[session.requests.get(entry.withdrawal.id)?.state ?? ""],
-    };
+    const state = session.requests.get(entry.withdrawal.id)?.state ?? "";
+    const stage = state === "paid" ? undefined : (REQUEST_STAGES[state] ?? UNKNOWN_STAGE);
+    return { icon: "withdraw", title: "Withdrawal", stage };
   }
   if (entry.swap) {
     const state = session.swaps.get(entry.swap.id)?.state ?? LOCKED;
@@ -142,11 +142,11 @@ export function activityRow({ link, icon: name, title, stage, change = 0n, cash,
   return h(
     "a",
     { class: "row", href: link },
-    h("span", isWaiting ? "mark waiting" : change > 0n ? "mark good" : "mark", icon(name)),
+    h("span", isWaiting ? "mark waiting" : change > 0n && !stage ? "mark good" : "mark", icon(name)),
     h("span", "what", title, h("small", isWaiting ? "waiting" : "", stage ?? (entry && timeOrDate(entry.time)))),
     h(
       "span",
-      change > 0n && !isWaiting ? "sum good" : "sum",
+      change > 0n && !stage ? "sum good" : "sum",
       change !== 0n ? formatSigned(change) : cash,
       networkFee > 0n && h("small", "", `fee ${fee(networkFee)}`),
     ),

@@ -21,7 +21,7 @@ import {
 } from "./dom.mjs";
 import { qrCode } from "./fields.mjs";
 import { fetchJson, settings } from "./server.mjs";
-import { live, refresh, state } from "./state.mjs";
+import { isStranded, live, refresh, state } from "./state.mjs";
 import { loadLocal, saveLocal } from "./storage.mjs";
 import { request } from "./wallets.mjs";
 
@@ -114,13 +114,15 @@ function progress({ deposits, entries }) {
     "The operators move it into the treasury",
     "The coins are in your balance",
   ];
-  const cards = pending.map(({ payment, amount_sat, missing_blocks, waits }) => {
+  const cards = pending.map((deposit) => {
+    const { payment, amount_sat, missing_blocks, waits } = deposit;
+    const mustReclaim = isStranded(deposit);
     const detail = missing_blocks
       ? `This needs ${pluralize(missing_blocks, "more bitcoin block")}.`
       : waits && toSentence(waits.message);
     return card(
-      h("h2", "", `${sat(fromSat(amount_sat))} on the way`),
-      stepper(names, missing_blocks ? 2 : 1, detail),
+      h("h2", "", `${sat(fromSat(amount_sat))} ${mustReclaim ? "will not arrive" : "on the way"}`),
+      mustReclaim ? notice("bad", detail) : stepper(names, missing_blocks ? 2 : 1, detail),
       copyable("Payment", payment),
     );
   });

@@ -1,6 +1,6 @@
 // The details of one history entry: its progress, its amounts, and buttons to cancel or refund it.
 
-import { activityItems, formatExactSat, formatSigned } from "./activity.mjs";
+import { UNKNOWN_STAGE, activityItems, formatExactSat, formatSigned } from "./activity.mjs";
 import { fromSat, sat } from "./amounts.mjs";
 import {
   card,
@@ -75,7 +75,7 @@ function details(root, session, { entry, title, change, cash, stage, label }) {
     : (withdrawal(root, session, entry) ?? lightning(root, session, entry, label.value) ?? fallback);
   const deposit = entry.kind === "deposit" && session.deposits.find((it) => fromSat(it.credit_sat ?? 0) === change);
   return [
-    stage?.startsWith("Waits")
+    stage?.startsWith("Waits") || stage === UNKNOWN_STAGE
       ? statusIcon("clock", "waiting")
       : stage || entry.has_failed
         ? statusIcon("cross", "")
@@ -108,8 +108,12 @@ function details(root, session, { entry, title, change, cash, stage, label }) {
 function withdrawal(root, session, { withdrawal, change }) {
   if (!withdrawal) return undefined;
   const { id, address, max_fee_sat } = withdrawal;
-  const { state = "open", message, transaction, received_sat, needed_sat } = session.requests.get(id) ?? {};
+  const { state, message, transaction, received_sat, needed_sat } = session.requests.get(id) ?? {};
   const amount = -BigInt(change);
+  if (!state) {
+    const unknown = notice("warn", "The operator has not said how far this withdrawal is. The page keeps asking.");
+    return { title: "Withdrawal", parts: [unknown, copyable("Bitcoin address", address)], rows: [] };
+  }
   if (state === "cancelled")
     return { title: "Withdrawal cancelled", parts: [notice("info", "The coins are in your account again.")], rows: [] };
   const cancel = () =>

@@ -7,7 +7,7 @@ import { refundOffers } from "./entry.mjs";
 import { loanToValue, roundDebt } from "./market.mjs";
 import { reserveSummary } from "./reserves.mjs";
 import { hasFinality } from "./server.mjs";
-import { live, state } from "./state.mjs";
+import { isStranded, live, state } from "./state.mjs";
 import { formatToken } from "./tokens.mjs";
 
 /** @type {import("./dom.mjs").Icon[]} */
@@ -90,8 +90,10 @@ function holdings({ tokens, loan }) {
 function activity(root, session) {
   const deposits = session.deposits
     .filter((it) => it.missing_blocks !== 0)
-    .map(({ amount_sat, credit_sat, missing_blocks }) => {
-      const stage = `Waits for ${missing_blocks ? pluralize(missing_blocks, "bitcoin block") : "the operators"}`;
+    .map((deposit) => {
+      const { amount_sat, credit_sat, missing_blocks } = deposit;
+      const awaited = missing_blocks ? pluralize(missing_blocks, "bitcoin block") : "the operators";
+      const stage = isStranded(deposit) ? "Will not arrive: take it back" : `Waits for ${awaited}`;
       return activityRow({
         link: "#deposit",
         icon: "deposit",

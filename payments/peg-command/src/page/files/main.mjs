@@ -6,6 +6,7 @@ import { deposit } from "./deposit.mjs";
 import { abbreviate, h, icon, notice, setChildren } from "./dom.mjs";
 import { entry } from "./entry.mjs";
 import { home } from "./home.mjs";
+import { LIQUIDATION_LTV, MAX_LTV, loanToValue } from "./market.mjs";
 import { stablecoin } from "./money.mjs";
 import { pay } from "./pay.mjs";
 import { privateBalance } from "./private.mjs";
@@ -63,8 +64,17 @@ function accountChip() {
 }
 
 function warnings() {
-  const { problem, status } = state;
+  const { problem, status, session } = state;
+  const ratio = session?.loan ? loanToValue(session.loan) : 0n;
   return [
+    // The Borrow view has its own warning, beside the figures.
+    ratio > MAX_LTV &&
+      route().name !== "borrow" &&
+      notice(
+        "bad",
+        `Your debt is ${ratio} % of your collateral. Above ${LIQUIDATION_LTV} %, anybody can liquidate the loan. `,
+        h("a", { href: "#borrow" }, "Repay, or add collateral"),
+      ),
     problem && notice("warn", `${problem} The figures may be out of date. The page keeps trying.`),
     hasFinality &&
       status?.stalled &&

@@ -2,7 +2,7 @@
 
 import { activityItems, activityRow } from "./activity.mjs";
 import { sat } from "./amounts.mjs";
-import { card, copyable, form, h, heading, notice, setChildren } from "./dom.mjs";
+import { card, copyable, form, h, heading, notice, setChildren, toSentence } from "./dom.mjs";
 import { amountField, qrCode, textField } from "./fields.mjs";
 import { rpc, settings } from "./server.mjs";
 import { live } from "./state.mjs";
@@ -10,12 +10,21 @@ import { live } from "./state.mjs";
 const MAX_NOTE_LENGTH = 100;
 
 /** @type {import("./state.mjs").View} */
-export function request(root, session) {
+export function request(root, session, query) {
+  // The page's address has an open request, so a reload keeps it.
+  const since = query.get("since") ?? "";
+  const asked = query.get("value") ?? "";
+  if (/^\d+$/.test(since) && /^\d+$/.test(asked) && query.get("account") === session.account.toLowerCase()) {
+    const shown = show(root, session, BigInt(asked), query.get("note") ?? "", Number(since));
+    return void shown.catch((error) => setChildren(root, heading("Your request"), notice("warn", toSentence(error))));
+  }
   const [amount, note] = [amountField("Amount (optional)"), textField("Note (optional)", "What is it for?", 1)];
   const create = async () => {
     const [value, text] = [amount.isEmpty() ? 0n : amount.read(), note.input.value.trim()];
     if (text.length > MAX_NOTE_LENGTH) throw new Error(`The note can have ${MAX_NOTE_LENGTH} characters.`);
-    await show(root, session, value, text);
+    const newest = Number(await rpc("eth_blockNumber"));
+    const terms = { account: session.account.toLowerCase(), value: String(value), note: text, since: String(newest) };
+    location.hash = `#request?${new URLSearchParams(terms)}`;
   };
   setChildren(
     root,
@@ -30,19 +39,19 @@ export function request(root, session) {
  * @param {import("./state.mjs").Session} session
  * @param {bigint} value In wei, or 0 if the payer chooses.
  * @param {string} text
+ * @param {number} startBlock The last block before the request.
  */
-async function show(root, session, value, text) {
-  const startBlock = Number(await rpc("eth_blockNumber"));
+async function show(root, session, value, text, startBlock) {
   // EIP-681 has no note, so other wallets get the URI without it.
   const uri = `ethereum:${session.account}@${settings.chain_id}${value ? `?value=${value}` : ""}`;
   const uriWithNote = text ? `${uri}${value ? "&" : "?"}message=${encodeURIComponent(text)}` : uri;
   const link = `${location.origin}${location.pathname}#pay?to=${uriWithNote.replace(/[%&?]/g, encodeURIComponent)}`;
   const payments = () => {
     const received = activityItems(session).filter((it) => it.entry.kind === "received" && it.entry.block > startBlock);
-    const isPaid = received.some((it) => it.change === value || !value);
-    const status = isPaid
-      ? notice("good", "The payment has arrived.")
-      : h("p", "soft centre", "Waiting for the payment…");
+    const isPaid = value > 0n && received.some((it) => it.change === value);
+    // A transfer names no request, so without an amount only the user can tell which one pays it.
+    const waiting = received.length > 0 ? "These payments have arrived since. Check whether one is for this request." : "Waiting for the payment…";
+    const status = isPaid ? notice("good", "A payment of this amount has arrived.") : h("p", "soft centre", waiting);
     return [status, ...received.map(activityRow)];
   };
   const share = () => navigator.share({ url: link }).catch(() => {});

@@ -59,6 +59,9 @@ const TICK_MS = 1000;
 /** The ticks between two polls of the peg and the tokens, which are expensive for the operator. */
 const [BUSY_TICKS, IDLE_TICKS] = [2, 15];
 
+/** Whether no sweep will ever take a deposit, so that its owner must reclaim it. @param {Deposit} deposit */
+export const isStranded = ({ waits }) => ["size", "late", "retired"].includes(waits?.reason ?? "");
+
 /** One account of one wallet. */
 export class Session {
   /** @type {Entry[]} Newest first. */
@@ -247,8 +250,12 @@ export function refresh(isFull = true) {
       const hasChanged = await session?.pollHistory();
       if (hasChanged) redraw();
       if (isFull || hasChanged) {
-        [state.status] = await Promise.all([fetchJson("status"), session?.pollPeg()]);
-        await session?.pollTokens();
+        const pollStatus = async () => void (state.status = await fetchJson("status"));
+        // A slow or failing answer must not hide the others, such as a loan that is close to its liquidation.
+        const polls = [pollStatus(), session?.pollPeg(), session?.pollTokens()];
+        const results = await Promise.allSettled(polls.map((poll) => poll?.then(redraw)));
+        const failure = results.find((it) => it.status === "rejected");
+        if (failure) throw failure.reason;
       }
       state.problem = "";
     } catch (error) {
