@@ -3,8 +3,8 @@
 //! It is the write-ahead log of every node. A block is *confirmed* when its choice is on the disk, and clients may then
 //! have its receipts. The database gets it later, and a start after a crash executes it again.
 //!
-//! A choice is appended before the fsync, and again after it. So one flipped bit cannot lose it, and a start can tell
-//! a lost block from one that a crash has interrupted. [`Loss`] notices a log that lacks its end.
+//! A choice is appended before the fsync, and again after it. So a flipped bit cannot lose the choice, and a start
+//! can tell a lost block from an unfinished block. [`Loss`] notices a log that lacks its end.
 
 mod index;
 mod loss;

@@ -21,7 +21,7 @@ use crate::{Concern, Health};
 /// The node is not ready while a write or a sync of the log takes longer.
 const MAX_LOG_TIME: Duration = Duration::from_secs(30);
 
-/// Who chooses the head of a chain. That decides what its log must promise.
+/// The party that chooses the head of a chain. Each party needs other guarantees from the block log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decider {
     /// The node itself, as a sequencer or a follower. The log confirms each block.

@@ -12,7 +12,7 @@ use crate::{
 const IS_REFUNDED: &str = "refunds take all the money of this invoice. Cancel a refund that has not left, or make a new invoice";
 const IS_PAID: &str = "the sale has ended, or money has arrived for it. Look at its state";
 
-/// Who decides.
+/// The role that makes a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decider {
     /// A program with an API key.

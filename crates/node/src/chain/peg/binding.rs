@@ -245,7 +245,7 @@ impl Chain {
     }
 }
 
-/// Tells the guard about the stored blocks after the last one that its record covers.
+/// Passes the guard each stored block that is newer than the guard's record.
 fn record_missed_blocks(guard: &mut Guard, view: &ChainView) -> Result<(), StorageError> {
     let record = guard.record();
     // A reorganisation can remove the record's last block, but not the final one.

@@ -52,8 +52,8 @@ impl TransferOptions {
         Ok(store::get(&read.open_table(OPTIONS)?, NAME, id.0)?.unwrap_or_default())
     }
 
-    /// The price of bitcoin in the currency of the transfer's `invoice`, or else of its pull payment. A refund that was
-    /// converted at a newer rate has that one.
+    /// The price of bitcoin in the currency of the transfer's `invoice`, or else of its pull payment. The rate of a
+    /// refund's own conversion takes precedence.
     pub(crate) fn document_rate(&self, invoice: Option<&Record>) -> Option<warpline_money::Rate> {
         let first = invoice.map_or(self.pull.rate, |it| it.rate)?;
         Some(self.rate.filter(|it| it.currency == first.currency).unwrap_or(first))

@@ -1,4 +1,4 @@
-//! The open and the newest sales of the counter. A cashier who has left a sale finds it here, and charges nobody twice.
+//! Lists the counter's open and newest sales, so that a cashier can return to a sale and charges no customer twice.
 
 use axum::extract::Path;
 use maud::{Markup, html};
