@@ -422,7 +422,9 @@ fn store_records(table: Table, rows: &mut Rows, stream: &mut Stream) -> Result<(
     let mut rows = rows[table as usize].iter_mut().peekable();
     while rows.peek().is_some() {
         let (mut bytes, mut last_block, start) = (Vec::new(), 0, stream.newest().end());
-        while let Some((key, value)) = rows.next_if(|_| bytes.len() < WRITE_BYTES) {
+        // Without this limit, one file would hold all blocks of a large commit, and none could expire before the last.
+        let limit = usize::try_from(stream.room()).unwrap_or(usize::MAX).min(WRITE_BYTES);
+        while let Some((key, value)) = rows.next_if(|_| bytes.len() < limit) {
             let Some(value) = value else { continue };
             let (offset, block) = (bytes.len(), block_number_of(key));
             // Block 0 stays inline. It never expires, so it would pin its segment file.

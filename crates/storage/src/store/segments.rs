@@ -264,16 +264,25 @@ impl Stream {
         trim().map_err(StorageError::io(&self.folder))
     }
 
+    fn rotation_bytes(&self) -> u64 {
+        let stream_bytes = self.newest().end() - self.extents.first().map_or(0, |it| it.start);
+        (stream_bytes / FILES_PER_STREAM).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES)
+    }
+
+    /// The bytes that fill the file which the next [`append`](Self::append) writes.
+    pub(super) fn room(&self) -> u64 {
+        let rotation_bytes = self.rotation_bytes();
+        let room = rotation_bytes.saturating_sub(self.newest().length);
+        if room > 0 { room } else { rotation_bytes }
+    }
+
     /// Appends whole records. After a failure, the stream is as before.
     pub(super) fn append(
         &mut self,
         bytes: &[u8],
         last_block: u64,
     ) -> Result<RecordLocation, StorageError> {
-        let stream_bytes = self.newest().end() - self.extents.first().map_or(0, |it| it.start);
-        let rotation_bytes =
-            (stream_bytes / FILES_PER_STREAM).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
-        if self.extents.last().is_none_or(|it| it.length >= rotation_bytes) {
+        if self.extents.last().is_none_or(|it| it.length >= self.rotation_bytes()) {
             // Fsync before the rotation, so that a power failure can tear only the newest file.
             self.sync()?;
             let start = self.newest().end();

@@ -274,6 +274,15 @@ fn a_group_whose_first_blocks_have_expired_passes_the_check() {
 }
 
 #[test]
+fn a_large_commit_fills_several_segments() {
+    let (folder, database, steps) = chain(600);
+    commit_all(&database, &steps).unwrap();
+    let segments = files(&folder.path().join("warpline.db/blocks"));
+    let sizes = Vec::from_iter(segments.iter().map(|(_, bytes)| bytes.len()));
+    assert!(sizes.len() > 1 && sizes.iter().all(|size| *size < 70 << 10), "{sizes:?}");
+}
+
+#[test]
 fn foreign_files_are_no_damage_and_stay() {
     let (folder, database, steps) = chain(3);
     commit_all(&database, &steps).unwrap();
