@@ -107,6 +107,20 @@ impl Browser {
         self.devtools("Emulation.setEmulatedMedia", &features);
     }
 
+    /// Checks that the page fits a small phone and a desktop, which stays the viewport. With `WARPLINE_PICTURES=FOLDER`,
+    /// it saves the page there, light and dark.
+    pub fn look(&self, name: &str) {
+        for (width, is_dark) in [(320, false), (320, true), (1280, true), (1280, false)] {
+            self.set_viewport(width, 900);
+            self.set_dark(is_dark);
+            let fits = "return document.documentElement.scrollWidth <= document.documentElement.clientWidth";
+            assert_eq!(self.run(fits), true, "{name} at {width}");
+            if let Ok(folder) = std::env::var("WARPLINE_PICTURES") {
+                self.save_screenshot(format!("{folder}/{name}-{width}-{is_dark}.png"));
+            }
+        }
+    }
+
     /// Sets the user's languages, such as `de-CH,fr`.
     pub fn set_language(&self, languages: &str) {
         let agent = self.devtools("Browser.getVersion", &json!({}))["userAgent"].take();

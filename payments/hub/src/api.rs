@@ -1,6 +1,7 @@
 //! The JSON messages between a [shop](warpline_till::Shop) and a [hub](crate::Hub).
 
 use alloy_primitives::{Address, B256};
+use bitcoin::secp256k1::PublicKey;
 use serde::{Deserialize, Serialize};
 use warpline_money::Msat;
 
@@ -13,6 +14,9 @@ pub struct Info {
     pub chain_id: u64,
     /// The hub's account on the chain.
     pub account: Address,
+    /// The hub's Lightning node, whose own invoices the hub does not pay. A hub need not name it.
+    #[serde(default)]
+    pub node_id: Option<PublicKey>,
     /// The hub's fee for each payment, in millionths of the amount.
     pub fee_ppm: u32,
     /// A fixed fee, which covers the gas of the hub's transaction.

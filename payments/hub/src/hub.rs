@@ -147,12 +147,13 @@ impl Hub {
     pub async fn info(&self) -> Result<Info, HubError> {
         let HubConfig { key, fee_ppm, max } = self.config;
         let (node, chain_id, account) = (self.node.clone(), self.chain_id, key.address);
+        let node_id = Some(self.lightning.ldk().node_id());
         let info = move || {
             let base_fee = swap::lock_cost(&node)?;
             let first_fee = swap::in_msat(
                 swap::claim_cost(&node)? + node.cost(warpline_coin::gas::GasBudget::NEW_ACCOUNT)?,
             );
-            Ok(Info { chain_id, account, fee_ppm, base_fee, first_fee, max })
+            Ok(Info { chain_id, account, node_id, fee_ppm, base_fee, first_fee, max })
         };
         run_blocking(info).await
     }

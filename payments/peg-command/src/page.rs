@@ -6,9 +6,9 @@
 
 mod api;
 mod files;
+mod movements;
 mod relay;
 mod testing;
-mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
@@ -152,7 +152,7 @@ impl PageArgs {
                 permits: Arc::new(Semaphore::new(MAX_CONCURRENT_REQUESTS)),
             };
             let mut api_routes =
-                api::routes().merge(tokens::routes()).route(relay::PATH, post(relay::relay));
+                api::routes().merge(movements::routes()).route(relay::PATH, post(relay::relay));
             if self.page_test_accounts {
                 api_routes = api_routes.merge(testing::account_routes());
             }

@@ -287,8 +287,10 @@ impl Payment<'_> {
     fn value(&self, requested: Option<U256>) -> anyhow::Result<U256> {
         let given = self.args.amount.map(wei);
         let value = requested.or(given).context("name the amount after the account")?;
+        // The wallet page marks a request with a few wei, less than a millisatoshi.
+        let unmarked = value - value % U256::from(WEI_PER_SAT / 1_000);
         ensure!(
-            given.is_none_or(|it| it == value),
+            given.is_none_or(|given| given == unmarked),
             "the request asks for {} satoshis: leave the amount out",
             in_satoshis(value)
         );

@@ -178,6 +178,10 @@ mod tests {
             assert!((495_000..500_000).contains(&coins), "{coins}");
             self.ask(demo, "/coins", &json!({ "account": account, "amount_sat": 7 }));
             assert_eq!(demo.coins(0).to_sat(), coins + 7);
+            assert!(
+                self.ask(demo, "/dollars", &json!({ "account": account }))["transaction"]
+                    .is_string()
+            );
             wallet
         }
 

@@ -1,6 +1,7 @@
 //! The wallet page, and the commands for users that share its code.
 
 mod chromium;
+mod liquidation;
 mod payroll;
 mod safe;
 mod stablecoins;

@@ -15,7 +15,15 @@ async fn a_hub_keeps_its_interface() {
     let terms =
         Terms { hash, payer: account, claimant: account, amount: wei, tip: wei, deadline: wei };
     let (salt, share, text, max) = (hash, amount, String::new(), amount);
-    let info = Info { chain_id: 1, account, fee_ppm: 0, base_fee: amount, first_fee: amount, max };
+    let info = Info {
+        chain_id: 1,
+        account,
+        node_id: None,
+        fee_ppm: 0,
+        base_fee: amount,
+        first_fee: amount,
+        max,
+    };
     let params =
         Wish { hash, account, amount, share, salt, text, text_hash: Some(hash), valid_for_s: 1 };
     let promise = Promise { terms: terms.clone(), salt, amount, share };

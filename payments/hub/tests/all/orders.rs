@@ -71,7 +71,15 @@ async fn a_refusal_of_the_hub_ends_the_payment_with_its_sentence() {
     let (_stop, node) = start_chain().await;
     let (fee, account) = (Msat::ZERO, key(HUB).address);
     let max = Msat::from_sat(1_000_000);
-    let info = Info { chain_id: CHAIN, account, fee_ppm: 0, base_fee: fee, first_fee: fee, max };
+    let info = Info {
+        chain_id: CHAIN,
+        account,
+        node_id: None,
+        fee_ppm: 0,
+        base_fee: fee,
+        first_fee: fee,
+        max,
+    };
     let ((sender, mut locks), chain) = (mpsc::unbounded_channel(), node.clone());
     let send = async move |Json(order): Json<warpline_hub::Order>| {
         let now = run(move || chain.newest().unwrap().timestamp.to::<u64>()).await;

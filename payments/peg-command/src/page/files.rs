@@ -15,7 +15,7 @@ macro_rules! files {
     };
 }
 
-const FILES: [(&str, &str); 30] = files![
+const FILES: [(&str, &str); 31] = files![
     "activity.mjs",
     "amounts.mjs",
     "borrow.mjs",
@@ -23,6 +23,7 @@ const FILES: [(&str, &str); 30] = files![
     "deposit.mjs",
     "dom.mjs",
     "entry.mjs",
+    "events.mjs",
     "fields.mjs",
     "home.mjs",
     "main.mjs",

@@ -33,6 +33,7 @@ pub(super) fn faucet_routes() -> Router<Arc<Page>> {
     Router::new()
         .route("/wallet/faucet/bitcoin", json_route(|page, body| faucet(page, "/bitcoin", &body)))
         .route("/wallet/faucet/address", json_route(|page, body| faucet(page, "/address", &body)))
+        .route("/wallet/faucet/dollars", json_route(|page, body| faucet(page, "/dollars", &body)))
         .route("/wallet/faucet/invoice", json_route(|page, body| faucet(page, "/invoice", &body)))
         .route(
             "/wallet/faucet/lightning",

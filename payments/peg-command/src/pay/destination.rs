@@ -41,6 +41,8 @@ pub(crate) enum Destination {
 pub(crate) struct Invoice {
     pub(crate) bolt11: String,
     pub(crate) hash: B256,
+    /// The receiver's Lightning node, in hexadecimal.
+    pub(crate) payee: String,
     pub(crate) amount_msat: u64,
     pub(crate) text: Option<String>,
     /// Both in Unix seconds.
@@ -190,6 +192,7 @@ impl Payer {
         };
         Ok(Destination::Lightning(Invoice {
             hash: invoice.payment_hash().to_byte_array().into(),
+            payee: invoice.get_payee_pub_key().to_string(),
             amount_msat: amount_msat
                 .context("the invoice names no amount: ask for one that does")?,
             text: text.filter(|it| !it.is_empty()),

@@ -99,6 +99,7 @@ impl Swap {
 struct HubInfo {
     chain_id: u64,
     account: Address,
+    node_id: Option<String>,
     fee_ppm: u32,
     base_fee: u64,
     max: u64,
@@ -126,9 +127,13 @@ impl Hub {
     ) -> anyhow::Result<(Swap, U256)> {
         let now = node.newest()?.timestamp.to::<u64>();
         ensure!(now < invoice.expires_at, "the invoice has expired: ask for a new one");
-        let HubInfo { chain_id, account, fee_ppm, base_fee, max } =
+        let HubInfo { chain_id, account, node_id, fee_ppm, base_fee, max } =
             self.send(&Request::get(&self.url).path("/v1"))?;
         ensure!(chain_id == node.chain_id()?, "the hub works on another chain, {chain_id}");
+        ensure!(
+            node_id.as_ref() != Some(&invoice.payee),
+            "this receiver takes coins of this chain, so Lightning is not needed: use the link of the invoice's page"
+        );
         ensure!(
             invoice.amount_msat <= max,
             "the hub pays at most {} satoshis at once",

@@ -41,6 +41,7 @@ fn a_transaction_after_the_first_page_names_all_its_waits() {
     dev.call("evm_mine", json!([]));
     let text = browser.wait_for("succeeded");
     assert!(text.contains("for 201: ") && text.contains("for 202: "), "{text}");
+    browser.look("explorer-transaction");
 
     let hash = dev.call("eth_getBlockByNumber", json!(["0x1", false]))["hash"].take();
     for text in ["latest", "Block #1", hash.as_str().unwrap()] {
@@ -51,6 +52,7 @@ fn a_transaction_after_the_first_page_names_all_its_waits() {
     }
     browser.click("Later");
     assert!(browser.wait_for("Page 2 of 2").contains("for 201: "));
+    browser.look("explorer-block");
     browser.click("Only the 1 that waited");
     browser.wait_for("Page 1 of 1");
     assert_eq!(browser.run("return document.querySelectorAll('a.mono[href^=\"#/tx\"]').length"), 1);

@@ -31,7 +31,7 @@ fn a_visitor_deposits_pays_and_withdraws_to_the_satoshi() {
     let core = env::var("BITCOIND_EXE").expect("set BITCOIND_EXE=$(dev/install-bitcoind)");
     let visit = Visit::start(Demo::start(&["--bitcoind", &core]));
     visit.choose("Test account 1");
-    visit.shows("Nothing has happened yet");
+    visit.shows("You have no coins yet");
     reads_amounts(&visit);
     let mut balance = deposits(&visit);
     for payment in [pays_a_friend, pays_the_shop, pays_by_lightning, gets_coins_back, cancels] {
@@ -113,6 +113,11 @@ fn pays_a_friend(visit: &Visit) -> U256 {
         (friend.to_string(), "12.345", "can mean two amounts"),
         (visit.demo.text("/euros/pool").to_owned(), "5", "a payment to it would be lost"),
         (friend.to_string(), "1 BTC", "and you have"),
+        (
+            visit.demo.text("/market/feed").to_owned(),
+            "5",
+            "contract refuses this, and names no reason",
+        ),
     ] {
         visit.pay(&to, amount);
         visit.shows(cause);
@@ -144,6 +149,8 @@ fn pays_the_shop(visit: &Visit) -> U256 {
         visit.shows(refusal);
     }
     let link = visit.sample("/invoice", 4_321, "link");
+    visit.pay(&visit.lightning_of(&link), "");
+    visit.shows("use the link of the invoice's page");
     visit.pay(&link, "");
     let fee = confirm(visit, "Pay now", "−4,321 sat");
     assert_eq!(visit.paid_to_shop(&link), sat(4_321));
@@ -205,8 +212,9 @@ fn gets_coins_back(visit: &Visit) -> U256 {
     assert_eq!(visit.value("For"), "<b>nothing</b>");
     let failed = confirm(visit, "Pay now", "the coins are in your account again");
     visit.pay(&invoice, "");
+    visit.shows("A payment of this invoice has failed");
     visit.choose("Pay now");
-    visit.shows("ask for a new invoice");
+    visit.shows("has failed: ask for a new invoice");
     let locked = lock_briefly(visit, 0, B256::repeat_byte(9));
     visit.come_back();
     visit.choose("Take the coins back");
@@ -265,15 +273,6 @@ fn borrows_and_repays(visit: &Visit) {
     );
     visit.go("home");
     visit.shows("Your debt");
-    // The demo's price does not fall, so the page's own copy does.
-    let warning = visit.browser.run(
-        "return import('./wallet/state.mjs').then(({ state, redraw }) => {
-            state.session.loan.price /= 2n;
-            redraw();
-            return document.querySelector('.notice.bad')?.textContent;
-        })",
-    );
-    assert!(warning.to_string().contains("80 % of your collateral"), "{warning}");
     visit.go("borrow");
     visit.shows("You owe");
     visit.choose("Everything");
@@ -313,6 +312,20 @@ fn shows_the_reserves(visit: &Visit) {
         [&status["treasury"]["value"], &status["owed"]].map(|it| sat(it.as_u64().unwrap()))
     );
     assert_eq!(visit.value("Hash of the anchored block"), status["last_anchor"]["hash"]);
+    let [warning, details] = ["#content > .live", "main"].map(|part| {
+        visit
+            .browser
+            .run(&format!(
+                "return import('./wallet/state.mjs').then(({{ state, redraw }}) => {{
+                state.status.stalled = 'check them and --peer';
+                redraw();
+                return document.querySelector('{part}').textContent;
+            }})"
+            ))
+            .to_string()
+    });
+    assert!(warning.contains("payments wait") && !warning.contains("--peer"), "{warning}");
+    assert!(details.contains("send this text to the operator"), "{details}");
 }
 
 fn commands_pay_the_shop_and_by_lightning(visit: &Visit) {
@@ -359,6 +372,11 @@ fn a_browser_wallet_pays_once(visit: &Visit) {
     visit.browser.press(Browser::ENTER);
     let link = visit.value("Link");
     assert_eq!(visit.scan(), link);
+    let request = visit.browser.run("return location.hash.slice(1)");
+    let request = request.as_str().unwrap();
+    visit.demo.faucet("/coins", &json!({ "account": friend, "amount_sat": 777 }));
+    visit.shows("Check whether one is for this request");
+    let before = before + sat(777);
     visit.go("account");
     visit.choose("Wallet of ethers");
     visit.shows("Activity");
@@ -377,8 +395,20 @@ fn a_browser_wallet_pays_once(visit: &Visit) {
     }
     visit.go("home");
     visit.shows("−777 sat");
-    assert_eq!(visit.funds(friend) - before, sat(777));
+    let asked = link.split_once("value=").unwrap().1.split('%').next().unwrap();
+    assert_eq!((visit.funds(friend) - before).to_string(), asked);
+    assert_eq!((visit.funds(friend) - before) / wei("0.001"), U256::from(777_000));
     assert_eq!(visit.node.transactions_of(account, "pending").unwrap(), 1);
+    let switch = |wallet| {
+        visit.go("account");
+        visit.choose(wallet);
+        visit.shows("Activity");
+    };
+    switch("Test account 2");
+    visit.go(request);
+    visit.shows("This request is paid");
+    visit.look("request");
+    switch("Wallet of ethers");
 }
 
 /// The wallet's public key is odd, and no sweep takes so small a deposit.

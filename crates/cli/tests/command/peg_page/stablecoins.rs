@@ -28,11 +28,13 @@ fn a_visitor_pays_with_euros_in_public_and_in_private() {
     visit.send(&own.to_string(), "Amount", "400");
     visit.shows("−400.00 EUR");
     keeps_the_gas_to_repay(&visit);
+    super::liquidation::leaves_a_trace_and_no_dust(&visit);
     pays_without_coins(&visit, own);
     let link = pays_in_private(&visit, own);
     the_auditor_agrees_with_the_books(&visit, own);
     a_salary_is_no_refund(&visit, own, &link);
     no_hidden_amount_is_public(&visit);
+    shows_older_movements(&visit, own);
     let errors = visit.browser.errors();
     assert!(errors.iter().all(|it| it.contains("status of 422")), "{errors:#?}");
 }
@@ -106,6 +108,8 @@ fn keeps_the_gas_to_repay(visit: &Visit) {
     visit.go("borrow");
     ["Everything", "Review the repayment", "Repay now"].iter().for_each(|it| visit.choose(it));
     visit.shows("You have no loan");
+    visit.go("home");
+    visit.has_row(&["Repaid", "−200.00 USD"]);
 }
 
 fn pays_without_coins(visit: &Visit, own: Address) {
@@ -135,6 +139,13 @@ fn pays_without_coins(visit: &Visit, own: Address) {
     ["Review", "Pay now", "Done"].iter().for_each(|it| visit.choose(it));
     assert_eq!(visit.paid_to_shop(&link), U256::from(7_500_000_000_000_000_000_u64));
     assert_eq!((visit.cents(own), visit.funds(own)), (38_000, U256::ZERO));
+    visit.go("home");
+    for row in [["From 0x", "+400.00 EUR"], ["To 0x", "−12.50 EUR"], ["To ", "−7.50 EUR"]] {
+        visit.has_row(&row);
+    }
+    visit.choose("−7.50");
+    assert_eq!(visit.value("Network fee"), "paid by somebody else");
+    visit.look("sponsored");
 }
 
 fn pays_in_private(visit: &Visit, own: Address) -> String {
@@ -176,9 +187,31 @@ fn pays_in_private(visit: &Visit, own: Address) -> String {
     ["Make public", "Confirm"].iter().for_each(|it| visit.choose(it));
     visit.has_in_private("11.11");
     assert_eq!(visit.cents(own), 28_000);
+    visit.go("home");
+    for row in
+        [["Made private", "−300.00 EUR"], ["Made public", "+200.00 EUR"], ["From 0x", "Private"]]
+    {
+        visit.has_row(&row);
+    }
+    visit.look("home");
     fs::write(folder.join("own.key"), B256::with_last_byte(6).to_string()).unwrap();
     assert_eq!(visit.warpline("confidential balance --key own.key RPC").unwrap(), "11.11 EUR\n");
     link
+}
+
+/// The events fill a page of the history, while the coins have not moved.
+fn shows_older_movements(visit: &Visit, own: Address) {
+    for _ in 0..21 {
+        visit.demo.faucet("/dollars", &json!({ "account": own }));
+    }
+    visit.come_back();
+    visit.has_row(&["From 0x", "+100.00 USD"]);
+    assert!(!visit.browser.wait_for("Show older").contains("Made public"));
+    visit.choose("Show older");
+    visit.has_row(&["Made public", "+200.00 EUR"]);
+    visit.go("account");
+    visit.shows("Your backup is the seed phrase");
+    visit.look("account");
 }
 
 fn a_salary_is_no_refund(visit: &Visit, own: Address, link: &str) {

@@ -73,6 +73,29 @@ impl Visit {
         assert_eq!(self.browser.run("return document.documentElement.scrollWidth"), 360, "{text}");
     }
 
+    pub(super) fn look(&self, name: &str) {
+        self.browser.look(&format!("wallet-{name}"));
+        self.browser.set_viewport(360, 740);
+    }
+
+    /// Waits until one row of the page has all these texts.
+    #[track_caller]
+    pub(super) fn has_row(&self, texts: &[&str]) {
+        self.browser.wait_until(&format!(
+            "return [...document.querySelectorAll('.row')]
+                .some((row) => {}.every((text) => row.textContent.replaceAll('\u{a0}', ' ').includes(text)))",
+            json!(texts)
+        ));
+    }
+
+    /// The Lightning invoice of the shop's invoice at `link`.
+    pub(super) fn lightning_of(&self, link: &str) -> String {
+        let request = Request::get(link).path("/request");
+        wait_for("a Lightning invoice", || {
+            json_of(&request)["lightning"].as_str().map(str::to_owned)
+        })
+    }
+
     /// Opens a view, as its link in the menu does.
     pub(super) fn go(&self, view: &str) {
         let script =

@@ -90,6 +90,7 @@ impl Trial {
         world.payer.chain.ask("anvil_setCode", &json!([SWAP_ADDRESS, SWAP.deployed_bytecode]));
         let (free, announced) = (Msat::ZERO, Arc::clone(&promises));
         let info = Info {
+            node_id: None,
             chain_id: 31_337,
             account: ANA,
             fee_ppm: 0,

@@ -1,23 +1,31 @@
-// Turns the changes of a balance into the rows of the transaction history, each with a title and a status.
+// Turns the changes of a balance and the contracts' events into the rows of the history, each with a title and a status.
 
 import { fee, formatDecimal, sat } from "./amounts.mjs";
 import { abbreviate, h, icon, timeOrDate } from "./dom.mjs";
+import { partyName } from "./movements.mjs";
 import { SELECTORS, settings, words } from "./server.mjs";
 import { LOCKED, REFUNDED } from "./state.mjs";
 import { loadLocal } from "./storage.mjs";
-import { address, formatToken } from "./tokens.mjs";
+import { address, formatToken, formatTokenExact } from "./tokens.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./state.mjs").Entry} Entry
  *
- * @typedef {object} Item A history entry, prepared for display.
- * @property {Entry} entry
+ * @typedef {import("./events.mjs").ContractEvent} ContractEvent
+ * @typedef {{ token: import("./tokens.mjs").Token, amount: bigint }} Cash A change of the balance in a stablecoin.
+ *
+ * @typedef {object} Item A history entry or an event, prepared for display.
+ * @property {Entry} [entry]
+ * @property {ContractEvent} [event] It is in no transaction of the account.
+ * @property {number} block
+ * @property {number} time
  * @property {string} link The view with its details.
  * @property {import("./dom.mjs").Icon} icon
  * @property {string} title
  * @property {bigint} change In wei, without the network fee.
- * @property {string} [cash] Its amount in a stablecoin.
+ * @property {Cash[]} cash
+ * @property {string} [figure] What its row shows in place of a change.
  * @property {string} [stage] Its state, unless it has simply succeeded.
  * @property {NonNullable<import("./review.mjs").Plan["label"]>} label
  */
@@ -70,7 +78,7 @@ const knownCall = ({ kind, transaction }) =>
  * @param {Session} session
  * @param {Entry} entry
  * @param {Item["label"]} label
- * @returns {Pick<Item, "icon" | "title" | "stage" | "cash">}
+ * @returns {Pick<Item, "icon" | "title" | "stage">}
  */
 function describe(session, entry, label) {
   const [call, other] = [knownCall(entry), abbreviate(entry.other ?? "")];
@@ -80,11 +88,10 @@ function describe(session, entry, label) {
   if (entry.kind === "other")
     return { icon: "back", title: BigInt(entry.change) > 0n ? "From a contract" : "To a contract" };
   const { to, input = "" } = entry.transaction ?? {};
-  const [[first, second], token] = [words(input.slice(10)), session.tokens.find((it) => it.address === to)];
-  if (token && input.startsWith(SELECTORS["transfer(address,uint256)"]))
-    return { icon: "pay", title: `To ${label.name ?? abbreviate(address(first))}`, cash: formatToken(token, -second) };
-  const loan = call?.name === "borrow(uint128)" ? session.loan : undefined;
-  if (call) return { icon: call.icon, title: call.title, cash: loan && `+${formatToken(loan, first)}` };
+  const isToken = session.tokens.some((token) => token.address === to);
+  if (isToken && input.startsWith(SELECTORS["transfer(address,uint256)"]))
+    return { icon: "pay", title: `To ${label.name ?? abbreviate(address(words(input.slice(10))[0]))}` };
+  if (call) return { icon: call.icon, title: call.title };
   if (entry.withdrawal) {
     const state = session.requests.get(entry.withdrawal.id)?.state ?? "";
     const stage = state === "paid" ? undefined : (REQUEST_STAGES[state] ?? UNKNOWN_STAGE);
@@ -107,6 +114,64 @@ function describe(session, entry, label) {
  * @returns {Item[]}
  */
 export function activityItems(session) {
+  const sent = session.entries.filter((entry) => entry.kind === "sent");
+  const ownHashes = new Set(sent.map((entry) => entry.transaction?.hash));
+  /** @param {ContractEvent} event */
+  const isOwn = (event) => event.kind === "transfer" && ownHashes.has(event.transaction);
+  const events = session.events?.rows ?? [];
+  const ownEvents = Map.groupBy(events.filter(isOwn), (event) => event.transaction);
+  const others = events.filter((event) => !isOwn(event)).flatMap((event) => eventItems(session, event));
+  const items = [...entryItems(session, ownEvents), ...others];
+  return items.filter((item) => item.block > session.horizon).sort((a, b) => b.block - a.block);
+}
+
+/**
+ * What `events` change in the public balance of each stablecoin.
+ * @param {Session} session
+ * @param {ContractEvent[]} events
+ * @returns {Cash[]}
+ */
+function cashOf({ tokens }, events) {
+  const changes = tokens.map((token) => {
+    let amount = 0n;
+    for (const event of events) {
+      if (event.kind !== "transfer" || event.contract !== token.address) continue;
+      amount += event.is_received ? BigInt(event.amount) : -BigInt(event.amount);
+    }
+    return { token, amount };
+  });
+  return changes.filter(({ amount }) => amount !== 0n);
+}
+
+/**
+ * The item of an event that somebody else has caused or paid for.
+ * @param {Session} session
+ * @param {ContractEvent} event
+ * @returns {Item[]}
+ */
+function eventItems(session, event) {
+  const { block, time } = event;
+  const link = `#entry?block=${block}&event=${event.event}`;
+  const label = loadLocal(`label ${event.transaction}`) ?? {};
+  const item = { event, block, time, link, label, change: 0n, cash: cashOf(session, [event]) };
+  if (event.kind === "liquidation")
+    return [{ ...item, icon: "borrow", title: "Loan liquidated", figure: `${sat(BigInt(event.taken))} taken` }];
+  const { is_received, other, contract } = event;
+  const isWithPool = other.toLowerCase() === settings.pool;
+  // The token's own event tells of a deposit into the pool, and of a withdrawal.
+  if (isWithPool && contract === settings.pool) return [];
+  if (isWithPool) return [{ ...item, icon: "private", title: is_received ? "Made public" : "Made private" }];
+  const title = is_received ? `From ${partyName(other)}` : `To ${label.name ?? partyName(other)}`;
+  if (contract === settings.pool) return [{ ...item, icon: "private", title, figure: "Private" }];
+  return [{ ...item, icon: is_received ? "request" : "pay", title }];
+}
+
+/**
+ * @param {Session} session
+ * @param {Map<string | undefined, ContractEvent[]>} ownEvents The events of each transaction that the account has sent.
+ * @returns {Item[]}
+ */
+function entryItems(session, ownEvents) {
   const { entries } = session;
   /** A call and the coins that it brings back are one item. @type {(entry: Entry) => Entry[]} */
   const callWithRefund = ({ block }) => {
@@ -123,12 +188,24 @@ export function activityItems(session) {
     const query =
       entry.kind === "sent" ? `nonce=${Number(entry.transaction?.nonce)}` : `block=${entry.block}&item=${position}`;
     const change = BigInt(entry.change) + (entry === call ? BigInt(returned.change) : 0n);
-    return [{ entry, link: `#entry?${query}`, change, label, ...describe(session, entry, label) }];
+    const { block, time } = entry;
+    const cash = cashOf(session, ownEvents.get(entry.transaction?.hash) ?? []);
+    return [{ entry, block, time, link: `#entry?${query}`, change, cash, label, ...describe(session, entry, label) }];
   });
 }
 
 /** @param {bigint} change */
 export const formatSigned = (change) => (change > 0n ? "+" : "") + sat(change);
+/** @param {Cash} cash */
+export const formatExactCash = ({ token, amount }) => (amount > 0n ? "+" : "") + formatTokenExact(token, amount);
+
+/** Shows cents, unless the amount is smaller. @param {Cash} cash */
+function formatCash({ token, amount }) {
+  const cent = 10n ** BigInt(token.unit.scale - token.unit.decimals);
+  if (amount / cent === 0n) return formatExactCash({ token, amount });
+  return (amount > 0n ? "+" : "") + formatToken(token, amount);
+}
+
 /** All decimals of an amount in wei. @param {bigint} wei */
 export const formatExactSat = (wei) => `${formatDecimal(wei, 10, 0, 10)}\u00a0sat`;
 
@@ -136,18 +213,21 @@ export const formatExactSat = (wei) => `${formatDecimal(wei, 10, 0, 10)}\u00a0sa
  * A line of the activity.
  * @param {Pick<Item, "link" | "icon" | "title"> & Partial<Item>} item
  */
-export function activityRow({ link, icon: name, title, stage, change = 0n, cash, entry }) {
+export function activityRow({ link, icon: name, title, stage, change = 0n, cash = [], figure, time, entry }) {
   const isWaiting = stage?.startsWith("Waits");
   const networkFee = BigInt(entry?.fee ?? 0);
+  const [first, ...further] = [change !== 0n && formatSigned(change), ...cash.map(formatCash), figure].filter(Boolean);
+  const isIncome = !stage && (change || cash[0]?.amount || 0n) > 0n;
   return h(
     "a",
     { class: "row", href: link },
-    h("span", isWaiting ? "mark waiting" : change > 0n && !stage ? "mark good" : "mark", icon(name)),
-    h("span", "what", title, h("small", isWaiting ? "waiting" : "", stage ?? (entry && timeOrDate(entry.time)))),
+    h("span", isWaiting ? "mark waiting" : isIncome ? "mark good" : "mark", icon(name)),
+    h("span", "what", title, h("small", isWaiting ? "waiting" : "", stage ?? (time ? timeOrDate(time) : ""))),
     h(
       "span",
-      change > 0n && !stage ? "sum good" : "sum",
-      change !== 0n ? formatSigned(change) : cash,
+      isIncome ? "sum good" : "sum",
+      first,
+      ...further.map((text) => h("small", "", text)),
       networkFee > 0n && h("small", "", `fee ${fee(networkFee)}`),
     ),
   );

@@ -1,5 +1,6 @@
 // Loans against coins: borrow, repay, and change the collateral.
 
+import { activityItems, activityRow } from "./activity.mjs";
 import { sat } from "./amounts.mjs";
 import {
   card,
@@ -11,12 +12,14 @@ import {
   progressBar,
   secondaryButton,
   setChildren,
+  testnetPanel,
   toSentence,
 } from "./dom.mjs";
 import { amountField } from "./fields.mjs";
 import * as market from "./market.mjs";
 import { review } from "./review.mjs";
-import { encode } from "./server.mjs";
+import { encode, fetchJson, settings } from "./server.mjs";
+import { live, refresh } from "./state.mjs";
 import { formatToken } from "./tokens.mjs";
 
 /**
@@ -49,29 +52,48 @@ export function borrow(root, session) {
   setChildren(
     root,
     heading("Borrow", "Borrow against your coins without selling them. Repay whenever you like."),
+    live(() => [liquidations(session)]),
     position,
     forms,
+    settings.has_faucet && testnetPanel(secondaryButton("Send me 100 test dollars", () => giveDollars())),
   );
   /** @type {Propose} */
   const propose = async (change) =>
     review(root, session, { ...change(await market.readLoan(session.account)), next: "borrow" });
+  let shownForms = "";
   const update = async () => {
     try {
       const loan = await market.readLoan(session.account);
       setChildren(position, summary(loan));
-      if (!forms.firstChild)
-        setChildren(
-          forms,
-          loan.debt > 0n && repayForm(loan, propose),
-          borrowForm(loan, propose),
-          loan.collateral > 0n && collateralForm(loan, propose),
-        );
+      // The forms keep what the user has typed, until other forms are needed, as after a liquidation.
+      const neededForms = `${loan.debt > 0n} ${loan.collateral > 0n}`;
+      if (neededForms === shownForms) return;
+      shownForms = neededForms;
+      setChildren(
+        forms,
+        loan.debt > 0n ? repayForm(loan, propose) : loan.collateral > 0n && returnForm(propose),
+        borrowForm(loan, propose),
+        loan.debt > 0n && collateralForm(propose),
+      );
     } catch (error) {
       setChildren(position, notice("warn", toSentence(error)));
     }
-    setTimeout(() => root.isConnected && update(), POLL_INTERVAL_MS);
   };
-  update();
+  const giveDollars = async () => {
+    await fetchJson("wallet/faucet/dollars", { account: session.account });
+    await Promise.all([update(), refresh()]);
+  };
+  const poll = async () => {
+    await update();
+    setTimeout(() => root.isConnected && poll(), POLL_INTERVAL_MS);
+  };
+  poll();
+}
+
+/** @param {import("./state.mjs").Session} session */
+function liquidations(session) {
+  const items = activityItems(session).filter((item) => item.event?.kind === "liquidation");
+  return items.length > 0 && card(h("h2", "", "Liquidations"), ...items.map(activityRow));
 }
 
 /**
@@ -186,7 +208,7 @@ function borrowForm(shownLoan, propose) {
         ],
         steps: value > 0n ? [addCollateralStep(value), { ...borrowStep, gas: BORROW_GAS }] : [borrowStep],
         isSpending: true,
-        spareGas: loan.collateral > 0n ? undefined : market.EXIT_GAS,
+        spareGas: loan.debt > 0n ? undefined : market.EXIT_GAS,
       };
     });
   const hint = h(
@@ -241,11 +263,19 @@ function repayForm(shownLoan, propose) {
   return card(h("h2", "", "Repay"), form("Review the repayment", submit, amount.element));
 }
 
-/** @type {(loan: Loan, propose: Propose) => HTMLElement} */
-function collateralForm(shownLoan, propose) {
-  const amount = amountField("Change of collateral", {
-    maxButton: shownLoan.debt > 0n ? undefined : { label: "Everything", amount: () => shownLoan.collateral },
-  });
+/** A liquidation leaves fractions of a satoshi, which no user can type. @param {Propose} propose */
+function returnForm(propose) {
+  const submit = () =>
+    propose(({ collateral }) => {
+      const step = removeCollateralStep(collateral);
+      return { title: step.name, amount: sat(collateral), action: "Confirm", facts: [], steps: [step] };
+    });
+  return card(h("p", "", "Your collateral secures no debt."), form("Take all collateral back", submit));
+}
+
+/** @param {Propose} propose */
+function collateralForm(propose) {
+  const amount = amountField("Change of collateral");
   /** @param {boolean} isAdded */
   const submit = (isAdded) =>
     propose((loan) => {

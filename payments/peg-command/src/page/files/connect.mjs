@@ -97,6 +97,18 @@ export function accountView(root, session) {
       live(() => [copyable("Account", session.account)]),
       secondaryButton("Disconnect", () => selectAccount(undefined)),
     ),
+    card(
+      h("h2", "", "Backup"),
+      h(
+        "p",
+        "",
+        session.wallet.isTest
+          ? "A test account needs no backup: its key is public, and anybody can spend from it."
+          : "Your backup is the seed phrase of your wallet app. With it, any browser shows your coins, stablecoins and " +
+              "loans again. Nobody can recover them without it. This browser keeps only the names and notes of payments.",
+      ),
+      settings.pool && h("p", "soft", "If you use a private balance, also export its view key in Private."),
+    ),
     card(h("h2", "", "Change the wallet"), ...walletPicker()),
   );
 }

@@ -93,7 +93,7 @@ function terms() {
   const range = `Send ${sat(fromSat(minSat))} to ${sat(fromSat(maxSat))} in one payment. Any other amount may be stuck for two weeks.`;
   return [
     ...settings.weaknesses.map((weakness) => notice("warn", toSentence(weakness))),
-    not_signing && notice("warn", `Deposits wait while the operator signs nothing: ${not_signing}`),
+    not_signing && notice("warn", "Deposits can take longer, because this operator signs nothing at the moment."),
     maxSat < minSat ? notice("bad", "The treasury is full. Do not deposit at the moment.") : notice("info", range),
     factList(
       ["Bitcoin fee", quote ? `about ${sat(fromSat(quote.deposit_fee_sat))}` : "unknown at the moment"],

@@ -1,6 +1,6 @@
 // The details of one history entry: its progress, its amounts, and buttons to cancel or refund it.
 
-import { UNKNOWN_STAGE, activityItems, formatExactSat, formatSigned } from "./activity.mjs";
+import { UNKNOWN_STAGE, activityItems, formatExactCash, formatExactSat, formatSigned } from "./activity.mjs";
 import { fromSat, sat } from "./amounts.mjs";
 import {
   card,
@@ -20,6 +20,7 @@ import {
 import { review } from "./review.mjs";
 import { encode, settings } from "./server.mjs";
 import { LOCKED, REFUNDED, live } from "./state.mjs";
+import { formatToken } from "./tokens.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
@@ -35,7 +36,8 @@ export function entry(root, session, query) {
   const [link, start] = [`#entry?${query}`, Date.now()];
   const render = () => {
     const item = activityItems(session).find((it) => it.link === link);
-    if (item) return details(root, session, item);
+    if (item?.entry) return details(root, session, item.entry, item);
+    if (item?.event) return eventDetails(session, item.event, item);
     const isPending = session.newest && query.has("nonce") && Number(query.get("nonce")) >= session.newest.nonce;
     if (!isPending)
       return [h("p", "soft centre", session.newest ? "This item is not among your latest activity." : "Loading…")];
@@ -64,9 +66,10 @@ const statusIcon = (name, kind) => h("span", `mark large ${kind}`, icon(name));
 /**
  * @param {HTMLElement} root
  * @param {Session} session
+ * @param {Entry} entry
  * @param {import("./activity.mjs").Item} item
  */
-function details(root, session, { entry, title, change, cash, stage, label }) {
+function details(root, session, entry, { title, change, cash, stage, label }) {
   const isPayment = entry.transaction?.input === "0x" && !entry.has_failed;
   const fallback = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
   /** @type {Progress} */
@@ -82,7 +85,7 @@ function details(root, session, { entry, title, change, cash, stage, label }) {
         : statusIcon("check", "good"),
     h("h2", "centre", progress.title),
     change !== 0n && h("p", "figure centre", formatSigned(change)),
-    cash && h("p", "figure centre", cash),
+    ...cashFigures(cash),
     ...progress.parts,
     factList(
       label.name && ["To", label.name],
@@ -96,6 +99,50 @@ function details(root, session, { entry, title, change, cash, stage, label }) {
     ),
     isPayment && entry.other && copyable(entry.kind === "sent" ? "To the account" : "From the account", entry.other),
     entry.transaction && copyable("Transaction on this chain", entry.transaction.hash),
+  ];
+}
+
+/** @param {import("./activity.mjs").Cash[]} cash */
+const cashFigures = (cash) => cash.map((change) => h("p", "figure centre", formatExactCash(change)));
+
+/**
+ * @param {Session} session
+ * @param {import("./events.mjs").ContractEvent} event
+ * @param {import("./activity.mjs").Item} item
+ */
+function eventDetails(session, event, { title, cash, label }) {
+  /** @type {Parameters<typeof factList>} */
+  const place = [
+    ["Time", date(event.time)],
+    ["Block", event.block.toLocaleString("en-US")],
+  ];
+  const transaction = copyable("Transaction on this chain", event.transaction);
+  if (event.kind === "liquidation") {
+    const { loan } = session;
+    return [
+      statusIcon("borrow", ""),
+      h("h2", "centre", title),
+      notice("warn", "Your debt was too large for its collateral. A stranger has repaid it, and has taken collateral."),
+      factList(
+        ["Collateral taken", sat(BigInt(event.taken))],
+        loan && ["Debt repaid", formatToken(loan, BigInt(event.repaid))],
+        ["Collateral left", event.left ? sat(BigInt(event.left)) : "unknown"],
+        ...place,
+      ),
+      transaction,
+      h("a", { class: "button primary", href: "#borrow" }, "See your loan today"),
+    ];
+  }
+  // Without the entries of its block, the account may have sent the transaction itself.
+  const isSponsored = !event.is_received && event.block > (session.oldest?.block ?? Infinity);
+  return [
+    statusIcon("check", "good"),
+    h("h2", "centre", title),
+    ...cashFigures(cash),
+    event.contract === settings.pool && h("a", { class: "button", href: "#private" }, "See the private amount"),
+    factList(label.text && ["For", label.text], isSponsored && ["Network fee", "paid by somebody else"], ...place),
+    copyable(event.is_received ? "From the account" : "To the account", event.other),
+    transaction,
   ];
 }
 

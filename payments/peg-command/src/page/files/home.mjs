@@ -1,7 +1,7 @@
 // The balance and the activity.
 
 import { activityItems, activityRow } from "./activity.mjs";
-import { SAT, btc, formatDecimal, fromSat } from "./amounts.mjs";
+import { SAT, btc, formatDecimal, fromSat, sat } from "./amounts.mjs";
 import { card, h, icon, notice, pluralize, secondaryButton, setChildren } from "./dom.mjs";
 import { refundOffers } from "./entry.mjs";
 import { loanToValue, roundDebt } from "./market.mjs";
@@ -65,7 +65,7 @@ function holdings({ tokens, loan }) {
       link: `#money?token=${it.address}`,
       icon: "wallet",
       title: it.name,
-      cash: formatToken(it, it.balance),
+      figure: formatToken(it, it.balance),
     }),
   );
   if (loan?.debt) {
@@ -76,11 +76,15 @@ function holdings({ tokens, loan }) {
         icon: "borrow",
         title: "Your debt",
         stage,
-        cash: formatToken(loan, -roundDebt(loan)),
+        figure: formatToken(loan, -roundDebt(loan)),
       }),
     );
   }
-  return [rows.length > 0 && card(h("h2", "", "Stablecoins"), ...rows)];
+  if (loan?.collateral) {
+    const stage = loan.debt ? "Secures your debt" : "Free: take it back";
+    rows.push(activityRow({ link: "#borrow", icon: "borrow", title: "Collateral", stage, figure: sat(loan.collateral) }));
+  }
+  return [rows.length > 0 && card(h("h2", "", loan?.collateral ? "Stablecoins and loan" : "Stablecoins"), ...rows)];
 }
 
 /**
@@ -112,17 +116,19 @@ function activity(root, session) {
     ...(session.hasPending ? [activityRow({ ...pending, icon: "clock" })] : []),
     ...activityItems(session).map(activityRow),
   ];
+  const hasUsedCoins = session.entries.length > 0 || session.balance > 0n || deposits.length > 0 || session.hasPending;
+  const isNew = session.newest && !session.isPruned && !hasUsedCoins;
   const empty = h(
     "div",
     "empty",
-    h("p", "soft", "Nothing has happened yet."),
+    h("p", "soft", rows.length > 0 ? "You have no coins yet." : "Nothing has happened yet."),
     h("a", { class: "button primary", href: "#deposit" }, "Make your first deposit"),
   );
   return [
     ...refundOffers(root, session),
     ...rows,
-    rows.length === 0 && session.newest && !session.isPruned && empty,
-    session.hasOlder && secondaryButton("Show older", () => session.readOlder()),
+    isNew && empty,
+    session.horizon > 0 && secondaryButton("Show older", () => session.readOlder()),
     session.isPruned &&
       h("p", "soft small", "The operator's node keeps no older states, so earlier activity is missing here."),
   ];

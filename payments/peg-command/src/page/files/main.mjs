@@ -80,10 +80,10 @@ function warnings() {
       status?.stalled &&
       notice(
         "warn",
-        `The chain is delayed: ${status.stalled}. Balances show the last final block, which may be old.`,
+        "The operators confirm no new blocks at the moment, so payments wait, and balances may be old.",
         settings.market && " A loan can still be liquidated.",
       ),
-    status?.is_stopped && notice("bad", `The peg has stopped, so do not deposit: ${status.not_signing}`),
+    status?.is_stopped && notice("bad", "The operators have stopped deposits and withdrawals. Do not deposit."),
   ];
 }
 

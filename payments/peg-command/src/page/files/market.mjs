@@ -30,9 +30,24 @@ const YEAR_S = 365n * 24n * 3600n;
  */
 export const EXIT_GAS = [1_500_000n, 3_200_000n];
 
-/** The gas that an account must keep to get its collateral back. @param {string} account */
-export const exitGas = async (account) =>
-  MARKET && (await callView(MARKET, "collateralOf(address)", account))[0] > 0n ? EXIT_GAS : undefined;
+/** The same for collateral without a debt. @type {import("./review.mjs").GasBudget} */
+const COLLATERAL_GAS = [120_000n, 180_000n];
+
+/**
+ * The gas that an account must keep to get its collateral back, and the purpose in words.
+ * @param {string} account
+ */
+export async function exitReserve(account) {
+  if (!MARKET) return undefined;
+  const [[collateral], [debt]] = await Promise.all([
+    callView(MARKET, "collateralOf(address)", account),
+    callView(MARKET, "owedBy(address)", account),
+  ]);
+  if (collateral < WEI_PER_SAT) return undefined;
+  return debt > 0n
+    ? { gas: EXIT_GAS, purpose: "repay your loan" }
+    : { gas: COLLATERAL_GAS, purpose: "take your collateral back. Do that first, in Borrow" };
+}
 
 /**
  * Reads the newest block, because prices and liquidations continue while finality pauses.

@@ -8,6 +8,7 @@ import { checkInvoice, invoiceFacts, readReceiver } from "./receivers.mjs";
 import { review } from "./review.mjs";
 import { encode, fetchJson } from "./server.mjs";
 import { refresh } from "./state.mjs";
+import { saveLocal } from "./storage.mjs";
 import { formatToken, formatTokenExact, readHoldings } from "./tokens.mjs";
 import { signTyped } from "./wallets.mjs";
 
@@ -85,11 +86,9 @@ async function pay(root, session, token, receiver) {
     await checkInvoice(receiver);
     const [from, { url, valid_before, nonce }] = [session.account, sponsor];
     const message = { from, to: account, value: String(value), validAfter: 0, validBefore: valid_before, nonce };
-    await fetchJson(
-      url,
-      { token: token.address, from, signature: await signTyped(session, token, EIP3009_TYPE, message) },
-      "shop",
-    );
+    const signature = await signTyped(session, token, EIP3009_TYPE, message);
+    const { transaction } = await fetchJson(url, { token: token.address, from, signature }, "shop");
+    saveLocal(`label ${transaction}`, { name, text });
     await refresh();
     show(
       "Paid",

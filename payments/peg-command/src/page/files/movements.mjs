@@ -16,15 +16,18 @@ const DAY_S = 24 * 3600;
  * @returns {Promise<Movement[]>}
  */
 export async function readMovements(account, contract, decrypt = BigInt) {
-  /** @type {(Omit<Movement, "amount"> & { amount: string })[]} */
-  const all = await fetchJson("wallet/movements", { account, contract });
-  return all
+  /** @type {{ rows: import("./events.mjs").Transfer[] }} */
+  const { rows } = await fetchJson("wallet/movements", { account, contracts: [contract] });
+  return rows
     .map((it) => ({
       ...it,
       amount: it.amount.startsWith("0x") ? decrypt(it.amount, it.is_received) : BigInt(it.amount),
     }))
     .filter((it) => it.amount > 0n);
 }
+
+/** The other side of a transfer. @param {string} account */
+export const partyName = (account) => (BigInt(account) === 0n ? "the issuer" : abbreviate(account));
 
 /**
  * @param {import("./tokens.mjs").Token} token
@@ -33,7 +36,7 @@ export async function readMovements(account, contract, decrypt = BigInt) {
  */
 export function movementRows(token, movements, pool) {
   const lines = movements.map(({ is_received, other, amount, time }) => {
-    const name = other.toLowerCase() === settings.pool ? pool : BigInt(other) === 0n ? "the issuer" : abbreviate(other);
+    const name = other.toLowerCase() === settings.pool ? pool : partyName(other);
     const [kind, word, sign] = is_received ? [" good", "From", "+"] : ["", "To", "−"];
     return h(
       "div",

@@ -4,6 +4,7 @@ import { fromSat, sat, wholeSat } from "./amounts.mjs";
 import { card, copyable, date, form, h, heading, notice, secondaryButton, setChildren, testnetPanel } from "./dom.mjs";
 import { amountField, textField } from "./fields.mjs";
 import { checkInvoice, checkReceiver, invoiceFacts, invoiceUrl, readInvoice, readRequest } from "./receivers.mjs";
+import { MARK_LIMIT } from "./request.mjs";
 import { review, spendable } from "./review.mjs";
 import { fetchJson, settings } from "./server.mjs";
 import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
@@ -52,9 +53,9 @@ export function pay(root, session, query) {
       return;
     }
     const requested = requestedWei(destination);
-    const value = requested > 0n && amount.isEmpty() ? requested : amount.read();
-    if (requested > 0n && value !== requested)
-      throw new Error(`The request asks for ${sat(requested)}. Leave the amount empty.`);
+    const value = requested || amount.read();
+    const isOtherAmount = !amount.isEmpty() && amount.read() !== value - (value % MARK_LIMIT);
+    if (isOtherAmount) throw new Error(`The request asks for ${sat(requested)}. Leave the amount empty.`);
     // The warnings about an earlier payment need the newest entries.
     await refresh(false);
     await (destination.kind === "lightning" ? payLightning : payAccount)(root, session, destination, value);
@@ -154,7 +155,8 @@ async function payAccount(root, session, destination, value) {
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
 async function payLightning(root, session, destination, value) {
   const { bolt11, hash, name, text } = destination;
-  const earlier = [...session.swaps.values()].filter((it) => it.swap.terms.hash === hash && it.state !== REFUNDED);
+  const swaps = [...session.swaps.values()].filter((it) => it.swap.terms.hash === hash);
+  const earlier = swaps.filter((it) => it.state !== REFUNDED);
   if (earlier.some((it) => it.state !== UNKNOWN))
     throw new Error("You have paid this invoice, or its payment is under way. Look at your activity.");
   /** @type {import("./state.mjs").Swap} */
@@ -173,6 +175,8 @@ async function payLightning(root, session, destination, value) {
     action: "Pay now",
     facts: [...invoiceFacts(destination), ["Hub fee", sat(fee)]],
     notes: [
+      swaps.length > earlier.length &&
+        notice("warn", "A payment of this invoice has failed. If the hub refuses another, ask for a new invoice."),
       fee > value / 50n + fromSat(100) && notice("warn", "The hub's fee is unusually high."),
       "The hub gets your coins only if it pays the invoice. If the payment fails, they come back at once. If the hub disappears, you can take them back after ten days.",
     ],

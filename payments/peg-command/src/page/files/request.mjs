@@ -8,6 +8,11 @@ import { rpc, settings } from "./server.mjs";
 import { live } from "./state.mjs";
 
 const MAX_NOTE_LENGTH = 100;
+/** The wei of a thousandth of a satoshi, the smallest amount that the page shows. */
+export const MARK_LIMIT = 10_000_000n;
+
+/** A transfer names no request. So a few random wei on top of the amount tell its payment from all others. */
+const newMark = () => 1n + (crypto.getRandomValues(new BigUint64Array(1))[0] % (MARK_LIMIT - 1n));
 
 /** @type {import("./state.mjs").View} */
 export function request(root, session, query) {
@@ -20,7 +25,8 @@ export function request(root, session, query) {
   }
   const [amount, note] = [amountField("Amount (optional)"), textField("Note (optional)", "What is it for?", 1)];
   const create = async () => {
-    const [value, text] = [amount.isEmpty() ? 0n : amount.read(), note.input.value.trim()];
+    const value = amount.isEmpty() ? 0n : amount.read() + newMark();
+    const text = note.input.value.trim();
     if (text.length > MAX_NOTE_LENGTH) throw new Error(`The note can have ${MAX_NOTE_LENGTH} characters.`);
     const newest = Number(await rpc("eth_blockNumber"));
     const terms = { account: session.account.toLowerCase(), value: String(value), note: text, since: String(newest) };
@@ -47,11 +53,12 @@ async function show(root, session, value, text, startBlock) {
   const uriWithNote = text ? `${uri}${value ? "&" : "?"}message=${encodeURIComponent(text)}` : uri;
   const link = `${location.origin}${location.pathname}#pay?to=${uriWithNote.replace(/[%&?]/g, encodeURIComponent)}`;
   const payments = () => {
-    const received = activityItems(session).filter((it) => it.entry.kind === "received" && it.entry.block > startBlock);
-    const isPaid = value > 0n && received.some((it) => it.change === value);
-    // A transfer names no request, so without an amount only the user can tell which one pays it.
-    const waiting = received.length > 0 ? "These payments have arrived since. Check whether one is for this request." : "Waiting for the payment…";
-    const status = isPaid ? notice("good", "A payment of this amount has arrived.") : h("p", "soft centre", waiting);
+    const received = activityItems(session).filter((it) => it.entry?.kind === "received" && it.block > startBlock);
+    const own = received.filter((item) => value > 0n && item.change === value);
+    if (own.length > 0) return [notice("good", "This request is paid."), ...own.map(activityRow)];
+    // A payer who types the account by hand sends no mark.
+    const others = "These payments have arrived since. Check whether one is for this request.";
+    const status = h("p", "soft centre", received.length > 0 ? others : "Waiting for the payment…");
     return [status, ...received.map(activityRow)];
   };
   const share = () => navigator.share({ url: link }).catch(() => {});

@@ -20,6 +20,7 @@ export function reserves(root) {
       h("h2", "", "Reserves"),
       withStatus((it) => [...reserveSummary(it), copyable("The treasury's output on Bitcoin", it.treasury.outpoint)]),
     ),
+    live(() => [operatorReport(state.status)]),
     card(h("h2", "", "Last anchor"), withStatus(anchor)),
     card(h("h2", "", "Whom you trust"), withStatus(trustedParties)),
     h("details", "card", h("summary", "", "The operators' public keys"), withStatus(keys)),
@@ -65,6 +66,19 @@ export function reserveSummary({ treasury, owed }) {
       [isCovered ? "Surplus" : "Missing", sat(isCovered ? held - liabilities : liabilities - held)],
     ),
   ];
+}
+
+/** The operator's own words about a pause. They name its options, so other views leave them out. @param {Status} [status] */
+function operatorReport(status) {
+  const reasons = [status?.not_signing, status?.stalled].filter(Boolean);
+  return (
+    reasons.length > 0 &&
+    card(
+      h("h2", "", "The operator has a problem"),
+      h("p", "", "You cannot mend it. If it lasts, send this text to the operator."),
+      copyable("Technical details", reasons.join("; ")),
+    )
+  );
 }
 
 /** @param {Status} status */

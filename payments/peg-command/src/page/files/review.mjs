@@ -5,7 +5,7 @@
 
 import { fee, sat, wholeSat } from "./amounts.mjs";
 import { card, factList, form, h, heading, notice, setChildren, stepper } from "./dom.mjs";
-import { exitGas } from "./market.mjs";
+import { exitReserve } from "./market.mjs";
 import { hex, rpc, settings } from "./server.mjs";
 import { refresh } from "./state.mjs";
 import { saveLocal } from "./storage.mjs";
@@ -73,7 +73,8 @@ export async function spendable(session, ...budgets) {
     rpc("eth_getBalance", session.account, "latest"),
     gasPrices(),
   ]);
-  const rest = BigInt(balance) - (sum(budgets.map(gas)) + gas(await exitGas(session.account))) * highest;
+  const reserve = await exitReserve(session.account);
+  const rest = BigInt(balance) - (sum(budgets.map(gas)) + gas(reserve?.gas)) * highest;
   return rest > 0n ? wholeSat(rest) : 0n;
 }
 
@@ -103,9 +104,9 @@ async function estimate(session, { steps, spareGas, isSpending }) {
   const limit = sum(steps.map((it, index) => gasLimit(gases[index], price.gas(it.extraGas))));
   const missing = value + (limit + price.gas(spareGas)) * price.highest - balance;
   if (missing > 0n) throw new Error(`You need ${fee(missing)} more, because the network fee needs coins too.`);
-  const repayReserve = value > 0n || isSpending ? price.gas(await exitGas(session.account)) * price.highest : 0n;
-  if (missing + repayReserve > 0n)
-    throw new Error(`You must keep ${fee(repayReserve)} for the network fees that repay your loan.`);
+  const reserve = value > 0n || isSpending ? await exitReserve(session.account) : undefined;
+  const kept = price.gas(reserve?.gas) * price.highest;
+  if (missing + kept > 0n) throw new Error(`You must keep ${fee(kept)} for the network fees that ${reserve?.purpose}.`);
   return { value, price, expected: sum(gases) * price.expected, highest: limit * price.highest };
 }
 

@@ -65,6 +65,7 @@ const REVERT_MESSAGES = [
     "The market's price is too old. Until it has a new one, you can only repay and add collateral.",
   ],
 ];
+const BARE_REVERT = "The receiving contract refuses this, and names no reason. Check the address and the amount.";
 
 /**
  * Sends `body` as JSON by POST. Without a body, the request is a GET.
@@ -101,7 +102,8 @@ export async function rpc(method, ...params) {
   const { result, error } = await fetchJson("wallet/rpc", { jsonrpc: "2.0", id: 1, method, params });
   if (!error) return result;
   const reason = REVERT_MESSAGES.find(([name]) => error.data?.startsWith(SELECTORS[name]))?.[1];
-  throw new Error(reason ?? error.message.replace(/^execution reverted: /, ""));
+  const isBare = /^execution reverted(: (custom error )?0x.*)?$/.test(error.message);
+  throw new Error(reason ?? (isBare ? BARE_REVERT : error.message.replace(/^execution reverted: /, "")));
 }
 
 /** @param {bigint | number} number */

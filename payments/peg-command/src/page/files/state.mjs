@@ -1,6 +1,7 @@
 // What the page knows about the account and the peg, and the loop that keeps it up to date.
 
 import { h, setChildren, toSentence } from "./dom.mjs";
+import { withNewerEvents, withOlderEvents } from "./events.mjs";
 import { readLoan } from "./market.mjs";
 import { callView, fetchJson, rpc, settings } from "./server.mjs";
 import { loadLocal, saveLocal } from "./storage.mjs";
@@ -70,7 +71,10 @@ export class Session {
   oldest;
   /** @type {AccountState | undefined} */
   newest;
-  isPruned = false;
+  /** Whether the node lacks the states before `oldest`. */
+  lacksStates = false;
+  /** @type {import("./events.mjs").EventRange | undefined} */
+  events;
   /** The nonce of the next transaction, after those that wait for a block. */
   nextNonce = 0;
   /** @type {Deposit[]} */
@@ -103,8 +107,15 @@ export class Session {
     return this.newest !== undefined && this.nextNonce > this.newest.nonce;
   }
 
-  get hasOlder() {
-    return !this.isPruned && (this.oldest?.block ?? 0) > 0;
+  /** The entries and the events are both loaded for all blocks after this one, as far as the node has them. */
+  get horizon() {
+    const ofEntries = this.lacksStates ? 0 : (this.oldest?.block ?? 0);
+    const ofEvents = this.events?.is_pruned ? 0 : (this.events?.from ?? 0);
+    return Math.max(ofEntries, ofEvents);
+  }
+
+  get isPruned() {
+    return this.lacksStates || Boolean(this.events?.is_pruned);
   }
 
   /** Whether a deposit or a withdrawal is under way. */
@@ -120,22 +131,29 @@ export class Session {
     const isContiguous = JSON.stringify(history.from) === JSON.stringify(known);
     if (known && !isContiguous) history = await fetchJson("wallet/history", { account, after: 0 });
     this.nextNonce = Number(await rpc("eth_getTransactionCount", account, "pending"));
-    if (!isContiguous) [this.entries, this.oldest, this.isPruned] = [[], history.from, history.is_pruned];
+    if (!isContiguous) [this.entries, this.oldest, this.lacksStates] = [[], history.from, history.is_pruned];
     [this.entries, this.newest, this.account] = [[...history.entries, ...this.entries], history.to, history.account];
     await this.#pollSwaps();
     return !isContiguous || history.entries.length > 0;
   }
 
   async readOlder() {
-    const { oldest, account } = this;
-    const history = await fetchJson("wallet/history", { account, after: 0, up_to: oldest?.block });
-    if (this.oldest !== oldest) return;
-    [this.entries, this.oldest, this.isPruned] = [
-      [...this.entries, ...history.entries],
-      history.from,
-      history.is_pruned,
-    ];
+    await inTurn(async () => {
+      const { account, events, horizon } = this;
+      if (this.oldest?.block === horizon && !this.lacksStates) {
+        const history = await fetchJson("wallet/history", { account, after: 0, up_to: horizon });
+        this.entries = [...this.entries, ...history.entries];
+        this.oldest = history.from;
+        this.lacksStates = history.is_pruned;
+      }
+      if (events?.from === horizon && !events.is_pruned) this.events = await withOlderEvents(account, events);
+    });
     await refresh();
+  }
+
+  /** Reads the events up to the block of the balance, so that each transaction of the account has its entry. */
+  async pollEvents() {
+    if (this.newest) this.events = await withNewerEvents(this.account, this.events, this.newest.block);
   }
 
   /** Asks for the progress of deposits and withdrawals. */
@@ -237,14 +255,25 @@ export function redraw() {
   for (const element of document.querySelectorAll(".live")) renderers.get(element)?.();
 }
 
-let refreshQueue = Promise.resolve();
+/** @type {Promise<unknown>} */
+let updates = Promise.resolve();
 
 /**
- * Updates the state. Updates run one after the other, so that none overwrites a newer one.
+ * Runs updates one after the other, so that none overwrites a newer one.
+ * @param {() => Promise<void>} update
+ */
+function inTurn(update) {
+  const result = updates.then(update);
+  updates = result.catch(() => {});
+  return result;
+}
+
+/**
+ * Updates the state.
  * @param {boolean} isFull Whether to poll the peg and the tokens although the account has not changed.
  */
 export function refresh(isFull = true) {
-  refreshQueue = refreshQueue.then(async () => {
+  return inTurn(async () => {
     try {
       const { session } = state;
       const hasChanged = await session?.pollHistory();
@@ -252,7 +281,7 @@ export function refresh(isFull = true) {
       if (isFull || hasChanged) {
         const pollStatus = async () => void (state.status = await fetchJson("status"));
         // A slow or failing answer must not hide the others, such as a loan that is close to its liquidation.
-        const polls = [pollStatus(), session?.pollPeg(), session?.pollTokens()];
+        const polls = [pollStatus(), session?.pollPeg(), session?.pollTokens(), session?.pollEvents()];
         const results = await Promise.allSettled(polls.map((poll) => poll?.then(redraw)));
         const failure = results.find((it) => it.status === "rejected");
         if (failure) throw failure.reason;
@@ -263,7 +292,6 @@ export function refresh(isFull = true) {
     }
     redraw();
   });
-  return refreshQueue;
 }
 
 /** Polls the chain for as long as the page is open. */

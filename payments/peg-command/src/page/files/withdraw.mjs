@@ -62,7 +62,7 @@ export function withdraw(root, session, query) {
  * @returns {import("./review.mjs").Plan}
  */
 function plan({ quote, is_stopped, not_signing }, { address, script }, amount, isFeeOnTop) {
-  if (is_stopped) throw new Error(`The peg has stopped: ${not_signing}`);
+  if (is_stopped) throw new Error("The operators have stopped deposits and withdrawals. Ask them what happens next.");
   // With room for rising fees, the request seldom has to wait.
   const maxFeeSat = quote ? 2 * quote.withdrawal_fee_sat : DEFAULT_MAX_FEE_SAT;
   const [maxFee, minimum] = [fromSat(maxFeeSat), fromSat(maxFeeSat + DUST_SAT)];
@@ -86,7 +86,7 @@ function plan({ quote, is_stopped, not_signing }, { address, script }, amount, i
     ],
     notes: [
       copyable("To the bitcoin address", address),
-      not_signing && notice("warn", `The request waits while the operator signs nothing: ${not_signing}`),
+      not_signing && notice("warn", "The request can take longer, because this operator signs nothing at the moment."),
       quote &&
         value > fromSat(quote.available_today_sat) &&
         notice("warn", "Other withdrawals use the daily limit, so yours may wait for a day."),

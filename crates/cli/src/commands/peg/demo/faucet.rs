@@ -25,7 +25,7 @@ use warpline_primitives::Key;
 use super::{
     chain::address,
     lightning::Peer,
-    market::{PRICE, pay},
+    market::{Market, PRICE, pay},
     network::Bitcoin,
     parts::Parts,
     tills::Shop,
@@ -62,6 +62,7 @@ enum FaucetRequest {
     Balance { address: String },
     Bitcoin { address: String, amount_sat: u64 },
     Coins { account: Account, amount_sat: u64 },
+    Dollars { account: Account },
     Invoice { amount_sat: Option<u64> },
     Lightning { amount_sat: Option<u64> },
     LightningBalance {},
@@ -130,6 +131,9 @@ impl Faucet {
                     "the faucet has too few coins left: deposit test bitcoin instead"
                 );
                 json!({ "transaction": pay(parts, outbox, account, amount)? })
+            }
+            FaucetRequest::Dollars { account } => {
+                json!({ "transaction": Market::of(*key).give(parts, outbox, account)? })
             }
             FaucetRequest::Invoice { amount_sat } => shop.invoice(invoiced(amount_sat)?)?,
             FaucetRequest::Lightning { amount_sat } => {

@@ -118,6 +118,13 @@ impl Market {
         await_call(parts, outbox, outbox.ensure(Call::new(to, value, input), None)?).map(drop)
     }
 
+    /// Gives test dollars, with which a borrower pays interest. Returns the hash of the final transaction.
+    pub(super) fn give(&self, parts: &Parts, outbox: &Calls, to: Address) -> anyhow::Result<B256> {
+        let (token, value, input) =
+            call(self.cash, &transferCall { to, value: U256::from(POCKET) });
+        await_call(parts, outbox, outbox.send(Call::new(token, value, input))?)
+    }
+
     fn price(&self) -> Step {
         call(self.feed, &reportCall { price: U192::from(PRICE * DOLLAR) })
     }
