@@ -56,8 +56,8 @@ macro_rules! id {
 }
 
 id! {
-    /// The identifier of an invoice: 128 random bits, written as 32 hexadecimal digits. The
-    /// identifier opens the page of the invoice, so it must be impossible to guess.
+    /// The identifier of an invoice, written as 32 hexadecimal digits. The identifier opens the page
+    /// of the invoice, so it must be impossible to guess: at least 112 of its bits are random.
     InvoiceId
 }
 
@@ -77,6 +77,26 @@ id! {
     ///
     /// The page can claim a refund, so its URL does not contain the identifier of the invoice.
     QuoteId
+}
+
+/// Makes identifiers that rise within a second. Lists sort by the second, and then by the identifier.
+#[derive(Default)]
+pub(crate) struct RisingIds {
+    second: u64,
+    last: u128,
+}
+
+impl RisingIds {
+    /// Each step has this many random bits. At least 32,768 steps fit after the first identifier.
+    const STEP_BITS: u32 = 112;
+
+    pub(crate) fn next(&mut self, second: u64) -> InvoiceId {
+        let random: u128 = rand::random();
+        let following = self.last.checked_add(1 + (random >> (u128::BITS - Self::STEP_BITS)));
+        self.last = following.filter(|_| second == self.second).unwrap_or(random >> 1);
+        self.second = second;
+        InvoiceId(self.last)
+    }
 }
 
 fn parse(text: &str) -> Result<u128, InvalidId> {

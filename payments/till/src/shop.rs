@@ -90,6 +90,7 @@ struct Inner {
     /// The journal's newest rate, with its Unix time.
     noted_rate: Mutex<Option<(u64, Rate)>>,
     refusals: refusals::Refusals,
+    invoice_ids: Mutex<crate::id::RisingIds>,
     paywalls: Mutex<Vec<std::sync::Weak<dyn crate::AttachedPayments>>>,
     preferences: Mutex<Arc<Preferences>>,
 }
@@ -151,6 +152,7 @@ impl Shop {
             markets: Mutex::default(),
             noted_rate: Mutex::default(),
             refusals: Mutex::default(),
+            invoice_ids: Mutex::default(),
             paywalls: Mutex::default(),
             preferences,
         };

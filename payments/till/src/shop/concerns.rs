@@ -109,7 +109,7 @@ impl Shop {
         all.extend(self.invoice_concerns()?.into_iter().chain(self.payout_concerns()?).flatten());
         all.extend(self.uncertain_concerns()?.into_iter().flatten());
         all.extend(self.webhook_concerns()?);
-        all.extend(self.repeated_refusals().into_iter().map(|(key, it)| {
+        all.extend(self.repeated_refusals()?.into_iter().map(|(key, it)| {
             let text = format!(
                 "The API has refused {} requests of the key `{key}`. The last reason: {}",
                 it.count, it.reason

@@ -70,6 +70,7 @@ impl Shop {
             terms.max_shortfall = Msat::ZERO;
         }
         let mut record = Record::new(new.price, rate, Invoice::new(terms), tip);
+        record.id = self.inner.invoice_ids.lock().next(time);
         (record.metadata, record.redirect_url) = (new.metadata, new.redirect_url);
         (record.description_hash, record.is_public) = (new.description_hash, new.is_public);
         record.remittance = new.quote.map(|quote| quote.remittance);

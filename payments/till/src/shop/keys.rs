@@ -26,6 +26,8 @@ const NAME: &str = "keys";
 pub(super) const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
 /// The label of the key that the `till` commands read from `api.json`.
 pub const OWN_KEY_LABEL: &str = "till commands";
+pub(crate) const OWN_KEY_STAYS: &str =
+    "the `till` commands need this key. To replace it, restart the shop";
 
 /// What a key allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -232,6 +234,11 @@ impl Shop {
     pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, Key)>, StoreError> {
         let keys = all(&self.store().read()?.open_table(KEYS)?)?;
         Ok(keys.into_iter().map(|stored| (stored.id(), stored.key)).collect())
+    }
+
+    /// Whether the key with this [identifier](key_id) is that of the `till` commands.
+    pub(crate) fn is_own_key(&self, id: &str) -> Result<bool, StoreError> {
+        Ok(self.keys_with_ids()?.iter().any(|(other, key)| other == id && key.is_own))
     }
 
     /// What `key` allows; `None` if there is no such key.

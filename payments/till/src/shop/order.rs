@@ -2,13 +2,13 @@
 
 use rust_decimal::Decimal;
 use warpline_money::{
-    Decision, IssuedAmount, Msat, PaymentSource, PaymentState, Rate, RefundWish, Status,
+    Decision, IssuedAmount, Msat, PaymentSource, PaymentState, Price, Rate, RefundWish, Status,
     TransferState, Unit,
 };
 
 use super::Shop;
 use crate::{
-    Record, Transfer, TransferKind,
+    IssuedOffer, Record, Transfer, TransferKind,
     ledger::{
         TransferOptions, balance,
         journal::{Amount, Tag},
@@ -38,12 +38,22 @@ pub(crate) struct OrderSummary {
     pub(crate) returning: Sum,
     /// What the receiver of a remittance has got.
     pub(crate) forwarded: Sum,
-    /// What the payer must still send. Like the next two, it is a part of the invoice's amount.
+    /// What is missing of the invoice's amount. Each payment method converts it.
     pub(crate) due: Msat,
+    /// The same in the money that the payer uses, like the next two.
+    pub(crate) rest: Sum,
     /// What a settled invoice has above its price, less its refunds.
-    pub(crate) excess: Msat,
+    pub(crate) excess: Sum,
     /// What waits for the merchant to keep or refund it.
-    pub(crate) undecided: Msat,
+    pub(crate) undecided: Sum,
+    /// How much of the price has arrived, rounded down.
+    pub(crate) paid_percent: u128,
+    /// The value of the payments, if the invoice is settled for less than its price and its tolerance.
+    pub(crate) accepted: Option<Price>,
+    /// The blocks that the payments need until they are final.
+    pub(crate) missing_confirmations: u32,
+    /// Whether no payer can take a payment back.
+    pub(crate) is_final: bool,
     /// Whether some money has arrived after the time to pay.
     pub(crate) is_late: bool,
     /// Whether a payment has disappeared, and the price is not paid without it.
@@ -73,7 +83,39 @@ pub(crate) struct Actions {
     pub(crate) cancel: bool,
 }
 
+impl OrderSummary {
+    pub(crate) fn is_short(&self) -> bool {
+        !self.paid.is_zero() && self.due > Msat::ZERO
+    }
+
+    pub(crate) fn has_refunds(&self) -> bool {
+        !self.returned.is_zero() || !self.returning.is_zero()
+    }
+}
+
 impl Sum {
+    /// A part of an invoice's amount, in satoshis or in the stablecoin that the payer uses.
+    fn part_of(record: &Record, part: Msat) -> Self {
+        let used = record.invoice.payments.iter().find_map(|payment| match payment.source {
+            PaymentSource::Issued { amount, .. } => Some(amount.currency),
+            _ => None,
+        });
+        let is_used = |offer: &&IssuedOffer| match used {
+            Some(currency) => offer.price.currency == currency,
+            None => !record.has_bitcoin_price(),
+        };
+        match record.offers.iter().find(is_used).filter(|_| part > Msat::ZERO) {
+            Some(offer) => {
+                Self { tokens: vec![offer.due(&record.invoice.terms, part)], ..Self::default() }
+            }
+            None => Self { bitcoin: part, ..Self::default() },
+        }
+    }
+
+    pub(crate) const fn value(&self) -> Option<(Decimal, Unit)> {
+        self.value
+    }
+
     pub(crate) fn is_zero(&self) -> bool {
         self.bitcoin == Msat::ZERO && self.tokens.is_empty()
     }
@@ -99,7 +141,7 @@ impl Sum {
         let satoshis = Decimal::from_i128_with_scale(self.bitcoin.get().into(), 3).normalize();
         let mut bitcoin = format(satoshis, Unit::Satoshi);
         if let Some((value, unit)) = self.value {
-            bitcoin = format!("{bitcoin} ({})", format(value, unit));
+            bitcoin = format!("{bitcoin} ({})", format(value, unit).replace(' ', "\u{a0}"));
         }
         let has_bitcoin = self.bitcoin > Msat::ZERO || self.tokens.is_empty();
         let tokens = self.tokens.iter().map(|it| format(it.amount, Unit::Currency(it.currency)));
@@ -162,6 +204,12 @@ impl Shop {
         let kept = record.total_received().minus(record.assigned.refunded);
         let has_excess = has_price && returned.tokens.is_empty();
         let excess = if has_excess { kept.minus(record.invoice.terms.amount) } else { Msat::ZERO };
+        let terms = &record.invoice.terms;
+        let arrived = record.total_received();
+        let is_accepted = is_settled
+            && record.has_bitcoin_price()
+            && arrived > Msat::ZERO
+            && arrived.plus(terms.max_shortfall) < terms.amount;
         Ok(OrderSummary {
             status: summary.status,
             paid,
@@ -169,8 +217,13 @@ impl Shop {
             returning,
             forwarded,
             due: summary.due,
-            excess,
-            undecided,
+            rest: Sum::part_of(record, summary.due),
+            excess: Sum::part_of(record, excess),
+            undecided: Sum::part_of(record, undecided),
+            paid_percent: u128::from(arrived.get()) * 100 / u128::from(terms.amount.get().max(1)),
+            accepted: is_accepted.then(|| record.value_of(arrived)),
+            missing_confirmations: summary.missing_confirmations,
+            is_final: record.invoice.is_final(now.tip),
             is_late: summary.paid_late > Msat::ZERO,
             has_lost_payment: summary.due > Msat::ZERO && record.invoice.lost() > Msat::ZERO,
             is_refunded,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 
 use super::Shop;
+use crate::store::StoreError;
 
 /// The number of refusals that raises a concern.
 const REPEATED: u64 = 3;
@@ -13,7 +14,7 @@ const QUIET_S: u64 = 24 * 3_600;
 /// An error can quote the request.
 const MAX_REASON_CHARS: usize = 300;
 
-/// By the name of the API key.
+/// By the identifier of the API key.
 pub(super) type Refusals = Mutex<BTreeMap<String, Refused>>;
 
 #[derive(Clone)]
@@ -34,10 +35,15 @@ impl Shop {
         all.insert(key, Refused { count, reason, at });
     }
 
-    pub(super) fn repeated_refusals(&self) -> BTreeMap<String, Refused> {
+    /// The refusals of the keys that still exist, by their labels.
+    pub(super) fn repeated_refusals(&self) -> Result<BTreeMap<String, Refused>, StoreError> {
         let now = self.ledger().steady();
         let mut all = self.inner.refusals.lock().clone();
         all.retain(|_, it| it.count >= REPEATED && now.abs_diff(it.at) < QUIET_S);
-        all
+        let keys = if all.is_empty() { Vec::new() } else { self.keys_with_ids()? };
+        Ok(keys
+            .into_iter()
+            .filter_map(|(id, key)| Some((key.info.label, all.remove(&id)?)))
+            .collect())
     }
 }

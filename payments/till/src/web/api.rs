@@ -110,7 +110,7 @@ async fn count_refusal(State(cashier): State<Cashier>, request: Request, next: N
         && let Ok(Some(key)) = cashier.shop().find_key(&secret)
         && !key.is_own
     {
-        cashier.shop().note_refusal(key.info.label, reason);
+        cashier.shop().note_refusal(crate::shop::keys::key_id(&secret), reason);
     }
     response
 }

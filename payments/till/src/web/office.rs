@@ -19,6 +19,7 @@ mod keys;
 mod layout;
 mod links;
 mod login;
+mod new_invoice;
 mod passwords;
 mod pos;
 mod sessions;
@@ -120,7 +121,7 @@ fn for_staff() -> Router<Office> {
 
 fn for_owners() -> Router<Office> {
     Router::new()
-        .route("/office/invoices", get(invoices::list))
+        .route("/office/invoices", get(invoices::list).post(new_invoice::create))
         .route("/office/invoices/{invoice}", get(invoice::show))
         .route("/office/invoices/{invoice}/decision", post(invoice::decide))
         .route("/office/invoices/{invoice}/refund", post(invoice::refund))

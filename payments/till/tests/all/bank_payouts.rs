@@ -50,7 +50,7 @@ impl World {
     }
 
     /// A paid remittance of 100 EUR to an account in the Philippines, and its identifier at the bank.
-    async fn paid_payout(&self) -> (QuoteId, String) {
+    pub(crate) async fn paid_payout(&self) -> (QuoteId, String) {
         let form = "amount=100&currency=PHP&name=Ana+Santos&to=12345678&bic=BNORPHMM";
         let page = self.post("/remit", form).await.1;
         // At 50,000 PHP for a bitcoin, as in all currencies of this test.
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Cancels a payout. Returns the status and the answer.
-    async fn cancel_payout(&self, id: &str, decision: Value) -> (u16, String) {
+    pub(crate) async fn cancel_payout(&self, id: &str, decision: Value) -> (u16, String) {
         let path = format!("/stores/till/payouts/{id}");
         let (status, answer) = self.call("DELETE", &path, decision).await;
         (status, answer.to_string())

@@ -113,6 +113,11 @@ async fn decisions_and_new_metadata_only_add_entries() {
         ]
     );
     assert_eq!(world.export("csv?includeTax=true&endDay=2096-10-02").await, first);
+    let second = world.export("csv?includeTax=true&startDay=2096-10-03").await;
+    assert_eq!(
+        rows(&world.export("csv?includeTax=true").await),
+        [rows(&first), rows(&second)].concat()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -263,11 +263,17 @@ async fn the_owner_sees_repeated_refusals() {
     let key = world.key_with(&["sell"]).await;
     let is_shown =
         async || world.answer("/stores/till/concerns").await.to_string().contains("currencyCode");
-    for is_repeated in [false, false, true] {
-        let order = json!({ "amount": "25.98", "currencyCode": "EUR" });
-        let answer = world.call_with(&key, &[], "POST", "/stores/till/invoices", order).await;
-        assert_eq!((answer.0, is_shown().await), (422, is_repeated));
-    }
+    let repeat = async || {
+        for is_repeated in [false, false, true] {
+            let order = json!({ "amount": "25.98", "currencyCode": "EUR" });
+            let answer = world.call_with(&key, &[], "POST", "/stores/till/invoices", order).await;
+            assert_eq!((answer.0, is_shown().await), (422, is_repeated));
+        }
+    };
+    repeat().await;
     world.skip(86_400);
+    assert!(!is_shown().await);
+    repeat().await;
+    world.call_with(&key, &[], "DELETE", "/api-keys/current", Value::Null).await;
     assert!(!is_shown().await);
 }

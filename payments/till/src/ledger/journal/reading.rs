@@ -40,15 +40,29 @@ impl Journal {
         Ok(rows.map(|row| store::decode(row?.1.value(), NAME)))
     }
 
-    /// As [`entries`](Self::entries), but an amendment is part of its movement if the period has both.
+    /// As [`entries`](Self::entries), but an amendment is part of its movement if the period has both. A sale of a
+    /// later day stays apart, so that the taxes of a day are the same in each export.
     pub(crate) fn merged(
         &self,
         period: RangeInclusive<u64>,
     ) -> Result<impl Iterator<Item = Result<Entry, StoreError>>, StoreError> {
         let (since, until) = period.clone().into_inner();
-        let is_merged = move |it: &Entry| it.role != Role::Movement && it.of >= Some((since, 0));
-        let entries = self.entries(period)?.filter(move |it| !it.as_ref().is_ok_and(is_merged));
-        Ok(entries.map(move |entry| self.entries.amended(entry?, until)))
+        let merge = move |entry: Entry| {
+            if entry.role == Role::Movement {
+                let day = entry.day;
+                let is_merged = |amendment: &Entry| {
+                    amendment.key.0 <= until
+                        && (amendment.role != Role::Sale || amendment.day == day)
+                };
+                return self.entries.amended_by(entry, is_merged).map(Some);
+            }
+            let Some(movement) = entry.of.filter(|key| key.0 >= since) else {
+                return Ok(Some(entry));
+            };
+            let is_apart = entry.role == Role::Sale && self.entries.get(movement)?.day != entry.day;
+            Ok(is_apart.then_some(entry))
+        };
+        Ok(self.entries(period)?.filter_map(move |entry| entry.and_then(merge).transpose()))
     }
 
     /// The movements that are not reversed, the oldest first.

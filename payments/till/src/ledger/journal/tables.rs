@@ -230,18 +230,27 @@ impl<E: ReadableTable<Key, &'static [u8]>, A: ReadableTable<(u64, u64), u64>> En
         store::decode(self.0.get(key)?.as_ref().map_or(&[], |it| it.value()), NAME)
     }
 
-    /// Applies the amendments that are booked by a Unix time.
-    pub(super) fn amended(&self, mut entry: Entry, until: u64) -> Result<Entry, StoreError> {
+    /// Applies all amendments of an entry.
+    pub(super) fn amended(&self, entry: Entry) -> Result<Entry, StoreError> {
+        self.amended_by(entry, |_| true)
+    }
+
+    pub(super) fn amended_by(
+        &self,
+        mut entry: Entry,
+        is_wanted: impl Fn(&Entry) -> bool,
+    ) -> Result<Entry, StoreError> {
         for row in self.1.range((entry.key.1, 0)..=(entry.key.1, u64::MAX))? {
             let (numbers, time) = row?;
-            let Entry { key, role, is_reversal, movement, .. } =
-                self.get((time.value(), numbers.value().1))?;
+            let amendment = self.get((time.value(), numbers.value().1))?;
+            if !is_wanted(&amendment) {
+                continue;
+            }
+            let Entry { role, is_reversal, movement, .. } = amendment;
             match role {
-                Role::Valuation if key.0 <= until => entry.movement.valuation = movement.valuation,
-                Role::Sale if key.0 <= until => {
-                    entry.movement.sale = movement.sale.filter(|_| !is_reversal)
-                }
-                _ => {}
+                Role::Valuation => entry.movement.valuation = movement.valuation,
+                Role::Sale => entry.movement.sale = movement.sale.filter(|_| !is_reversal),
+                Role::Movement => {}
             }
         }
         Ok(entry)
@@ -259,7 +268,7 @@ impl<E: ReadableTable<Key, &'static [u8]>, A: ReadableTable<(u64, u64), u64>> En
             let entry: Entry = store::decode(row?.1.value(), NAME)?;
             let key = (hash(Tag::Source(entry.movement.source)), entry.key.1);
             if !entry.is_correction && live.get(key)?.is_some() {
-                found.push(self.amended(entry, u64::MAX)?);
+                found.push(self.amended(entry)?);
             }
             if found.len() == limit {
                 break;
@@ -278,7 +287,7 @@ impl<E: ReadableTable<Key, &'static [u8]>, A: ReadableTable<(u64, u64), u64>> En
         let rows = live.range((tag, 0)..=(tag, u64::MAX))?;
         rows.map(|row| {
             let (key, time) = row?;
-            self.amended(self.get((time.value(), key.value().1))?, u64::MAX)
+            self.amended(self.get((time.value(), key.value().1))?)
         })
         .collect()
     }

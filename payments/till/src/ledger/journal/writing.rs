@@ -121,8 +121,7 @@ impl<'t> Writer<'t> {
             return Ok(());
         }
         let entries = self.entries()?;
-        let reversed =
-            entry.of.map(|key| entries.amended(entries.get(key)?, u64::MAX)).transpose()?;
+        let reversed = entry.of.map(|key| entries.amended(entries.get(key)?)).transpose()?;
         drop(entries);
         let rate = reversed.and_then(|it| it.movement.valuation?.rate).or(Some(rate));
         let valuation = entry.movement.valuation.map(|it| Valuation { rate, ..it });

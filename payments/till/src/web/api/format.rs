@@ -9,6 +9,7 @@ use crate::{
     IssuedOffer, Record, SHOP_ID, Shop, Transfer,
     ledger::payments::{in_bitcoin, is_paid_late, method, payment},
     options::Method,
+    store::StoreError,
 };
 
 pub(super) const SAT_PER_BITCOIN: u32 = 100_000_000;
@@ -24,15 +25,16 @@ pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
     transfer.kind.claim_key().map(|key| shop.refund_link(key))
 }
 
-pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
+pub(super) fn invoice(shop: &Shop, record: &Record) -> Result<Value, StoreError> {
     let summary = shop.summary(record);
     let terms = &record.invoice.terms;
-    let markable: &[Status] = match summary.status {
-        Status::Settled => &[Status::Invalid],
-        Status::Invalid => &[Status::Settled],
-        _ => &[Status::Settled, Status::Invalid],
-    };
-    json!({
+    let actions = shop.order_summary(record)?.actions;
+    let can_settle = actions.accept || actions.mark_settled;
+    let markable =
+        [(can_settle, Status::Settled), (summary.status != Status::Invalid, Status::Invalid)];
+    let markable =
+        Vec::from_iter(markable.into_iter().filter_map(|(can, status)| can.then_some(status)));
+    Ok(json!({
         "id": record.id,
         "storeId": SHOP_ID,
         "amount": record.price.amount().to_string(),
@@ -54,16 +56,20 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
             "showQR": record.options.receipt.show_qr,
             "showPayments": record.options.receipt.show_payments,
         },
-    })
+    }))
 }
 
 /// An invoice, with its [payment methods](methods) if `has_methods`.
-pub(super) fn invoice_with(shop: &Shop, record: &Record, has_methods: bool) -> Value {
-    let mut invoice = invoice(shop, record);
+pub(super) fn invoice_with(
+    shop: &Shop,
+    record: &Record,
+    has_methods: bool,
+) -> Result<Value, StoreError> {
+    let mut invoice = invoice(shop, record)?;
     if has_methods {
         invoice["paymentMethods"] = methods(shop, record, false);
     }
-    invoice
+    Ok(invoice)
 }
 
 /// What `paid` is worth in the currency of an invoice. It is rounded down, so that a payment that

@@ -52,7 +52,7 @@ pub(super) async fn create(
     let new =
         NewInvoice { valid_for_s, metadata, redirect_url, once, options, ..NewInvoice::new(price) };
     let record = shop.create(new).await?;
-    Ok(Json(format::invoice(&shop, &record)))
+    Ok(Json(format::invoice(&shop, &record)?))
 }
 
 fn receipt(mut params: Params) -> Result<ReceiptOptions, ApiError> {
@@ -87,7 +87,7 @@ pub(super) async fn get(
     let id = super::id(path, "invoice")?;
     let record = if has_methods { shop.with_all_methods(id).await? } else { shop.get(id)? };
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(Json(format::invoice_with(&shop, &record, has_methods)))
+    Ok(Json(format::invoice_with(&shop, &record, has_methods)?))
 }
 
 pub(super) async fn update(
@@ -99,7 +99,7 @@ pub(super) async fn update(
     caller.require(Permission::Sell)?;
     let (id, metadata) = (super::id(path, "invoice")?, request.object("metadata")?);
     // Some clients send the whole invoice back.
-    request.skip_unchanged(&format::invoice(&shop, &find(&shop, id)?));
+    request.skip_unchanged(&format::invoice(&shop, &find(&shop, id)?)?);
     for name in ["amount", "currency", "checkout", "status", "expirationTime"] {
         request.refuse(name, "this request changes only `metadata`")?;
     }
@@ -108,7 +108,7 @@ pub(super) async fn update(
         metadata.ok_or_else(|| ApiError::invalid("metadata", "`metadata` is missing"))?;
     let record = shop.set_metadata(id, checked(metadata)?).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(Json(format::invoice(&shop, &record)))
+    Ok(Json(format::invoice(&shop, &record)?))
 }
 
 pub(super) async fn payment_methods(
@@ -159,5 +159,5 @@ pub(super) async fn mark(
     };
     let record = shop.decide(super::id(path, "invoice")?, decision, caller.info.label).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(Json(format::invoice(&shop, &record)))
+    Ok(Json(format::invoice(&shop, &record)?))
 }

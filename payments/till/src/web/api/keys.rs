@@ -115,6 +115,9 @@ pub(super) async fn revoke(
         key_id(&key)
     } else {
         check_manages(&caller, &shop, &key)?;
+        if shop.is_own_key(&key)? {
+            return Err(ApiError::invalid("key", crate::shop::keys::OWN_KEY_STAYS));
+        }
         key
     };
     shop.revoke_key(id, caller.info.label).await?;

@@ -47,7 +47,7 @@ pub(super) async fn take(
 ) -> ApiResult {
     caller.require(Permission::Sell)?;
     let key = super::id(path, "quote")?;
-    let mut invoice = format::invoice(&shop, &shop.take_quote(key).await?);
+    let mut invoice = format::invoice(&shop, &shop.take_quote(key).await?)?;
     // Link to the remittance's page. Unlike the invoice's, it also shows whether the receiver has
     // got the money.
     invoice["checkoutLink"] = json!(shop.remittance_link(key));

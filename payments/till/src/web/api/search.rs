@@ -77,5 +77,5 @@ pub(super) async fn list(
         return Err(ApiError::invalid("take", problem));
     }
     let invoices = records.iter().map(|it| format::invoice_with(&shop, it, has_methods));
-    Ok(Json(invoices.collect()))
+    Ok(Json(invoices.collect::<Result<_, _>>()?))
 }

@@ -3,9 +3,7 @@
 use axum::extract::Path;
 use maud::{Markup, html};
 use serde_json::{Map, Value};
-use warpline_money::{
-    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Unit,
-};
+use warpline_money::{Decision, PaymentSource, PaymentState, Price, RefundWish, Status, Unit};
 
 use super::{
     context::{OfficeContext, OfficeError, PageResult, identifier},
@@ -61,7 +59,7 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
                 (decision(&context, &record, &order))
                 @if order.actions.refund {
                     (refund_form(&context, &record, &order))
-                } @else if !order.paid.is_zero() && !record.invoice.is_final(shop.height()) {
+                } @else if !order.paid.is_zero() && !order.is_final {
                     p.panel.hint { "You can refund a payment when it is final." }
                 }
             }
@@ -88,11 +86,9 @@ fn details(shop: &Shop, record: &Record, order: &OrderSummary) -> Markup {
             @for (name, sum) in [
                 ("Received", &order.paid), ("Forwarded", &order.forwarded),
                 ("Refunded", &order.returned), ("Being refunded", &order.returning),
+                ("Paid too much", &order.excess), ("Needs a decision", &order.undecided),
             ] {
                 @if !sum.is_zero() { (fact(name, text::sum(sum))) }
-            }
-            @for (name, amount) in [("Paid too much", order.excess), ("Needs a decision", order.undecided)] {
-                @if amount > Msat::ZERO && record.has_bitcoin_price() { (fact(name, text::satoshis(amount))) }
             }
             @if let Some(address) = &record.address {
                 (fact("Address", copyable("the address", &address.assume_checked_ref().to_string())))
@@ -159,9 +155,6 @@ fn state_fingerprint(record: &Record, order: &OrderSummary) -> String {
 /// arrived, but is neither a sale nor refunded, such as an overpayment.
 fn decision(context: &OfficeContext, record: &Record, order: &OrderSummary) -> Markup {
     let Actions { accept, mark_settled, mark_invalid, keep, .. } = order.actions;
-    let amount = record.invoice.terms.amount;
-    let percent = u128::from(record.total_received().get()) * 100 / u128::from(amount.get().max(1));
-    let has_refunds = !order.returned.is_zero() || !order.returning.is_zero();
     let needs_decision = keep || accept && record.invoice.decision.is_none();
     let is_only_marked =
         record.invoice.decision == Some(Decision::Settled) && !record.assigned.is_whole_price;
@@ -194,16 +187,11 @@ fn decision(context: &OfficeContext, record: &Record, order: &OrderSummary) -> M
             section.panel {
                 h2 { "Your decision" }
                 @if record.awaits_amount() { p { (text::sum(&order.paid)) " arrived after the time to pay." } }
-                @else {
-                    p {
-                        @if record.has_bitcoin_price() { (text::satoshis(record.total_received())) " of " (text::satoshis(amount)) " arrived: " }
-                        strong { (percent) "\u{a0}%" } " of the price."
-                    }
-                }
-                @if !record.invoice.is_final(context.shop().height()) {
+                @else { p { (text::sum(&order.paid)) " arrived: " strong { (order.paid_percent) "\u{a0}%" } " of the price." } }
+                @if !order.is_final {
                     p.notice.bad { "A payment still needs confirmations, so the payer could take it back." }
                 }
-                @if has_refunds { p.notice.bad { "This invoice has a refund." } }
+                @if order.has_refunds() { p.notice.bad { "This invoice has a refund." } }
                 (form)
             }
         }

@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 use serde_json::Value;
-use warpline_money::{Msat, Price, Status};
+use warpline_money::{Price, Status};
 
 use super::{
     context::{OfficeContext, OfficeError, PageResult},
     layout::{PER_PAGE, page, pager, problem, select, skipped},
-    text,
+    new_invoice, text,
 };
 use crate::{
     Record, Shop,
@@ -51,6 +51,7 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
     };
     let found = found.await;
     let content = html! {
+        (new_invoice::form(&context))
         form.panel.filters role="search" {
             label.grows { "Search"
                 input type="search" name="q" value=(context.field("q"))
@@ -150,13 +151,11 @@ pub(super) fn status(record: &Record, order: &OrderSummary) -> Markup {
         Status::Expired => ("Expired", ""),
         Status::Invalid => ("Invalid", "bad"),
     };
-    let is_short = !order.paid.is_zero() && order.due > Msat::ZERO;
-    let is_overpaid = order.excess > Msat::ZERO;
     let payment = [
         (record.invoice.decision.is_some(), "by decision"),
         (order.is_late, "paid late"),
-        (is_short, "paid short"),
-        (is_overpaid, "overpaid"),
+        (order.is_short(), "paid short"),
+        (!order.excess.is_zero(), "overpaid"),
     ];
     let refund = [
         (!order.returning.is_zero(), "being refunded"),

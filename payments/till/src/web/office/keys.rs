@@ -9,7 +9,10 @@ use super::{
     layout::{copyable, current_password_field, fact, input, page},
     text,
 };
-use crate::{ConfirmError, Confirmation, Doubt, KeyInfo, Permission, SHOP_ID, shop::rights::Key};
+use crate::{
+    ConfirmError, Confirmation, Doubt, KeyInfo, Permission, SHOP_ID,
+    shop::{keys::OWN_KEY_STAYS, rights::Key},
+};
 
 pub(super) const PATH: &str = "/office/keys";
 const MAX_LABEL: usize = 100;
@@ -51,9 +54,11 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
                                     }
                                     @if !key.doubts().is_empty() { (confirmation_form(&context, id, key)) }
                                 }
-                                form method="post" action={ (PATH) "/" (id) "/revoke" } data-confirm="Programs with this key, or with a key that it has made, will stop working. Revoke it?" {
-                                    (context.hidden_fields())
-                                    button.button.small.danger aria-label={ "Revoke " (key.info.label) } { "Revoke" }
+                                @if key.is_own { p.hint { "The shop replaces it at each start." } } @else {
+                                    form method="post" action={ (PATH) "/" (id) "/revoke" } data-confirm="Programs with this key, or with a key that it has made, will stop working. Revoke it?" {
+                                        (context.hidden_fields())
+                                        button.button.small.danger aria-label={ "Revoke " (key.info.label) } { "Revoke" }
+                                    }
                                 }
                             }
                         }
@@ -162,6 +167,9 @@ pub(super) fn daily_limit(
 }
 
 pub(super) async fn revoke(context: OfficeContext, Path(id): Path<String>) -> PageResult {
+    if context.shop().is_own_key(&id)? {
+        return Err(OfficeError::invalid(OWN_KEY_STAYS));
+    }
     let revoked = context.shop().revoke_key(id, context.label()).await?;
     let notice = html! {
         "The key is revoked."

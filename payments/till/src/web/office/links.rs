@@ -12,8 +12,8 @@ use super::{
 use crate::{InvoiceId, Shop, shop::payment_links::PaymentLink};
 
 const PATH: &str = "/office/links";
-const MAX_ORDER: usize = 60;
-const MAX_DESCRIPTION: usize = 300;
+pub(super) const MAX_ORDER: usize = 60;
+pub(super) const MAX_DESCRIPTION: usize = 300;
 
 pub(super) async fn list(context: OfficeContext) -> PageResult {
     let (shop, skip, links) =

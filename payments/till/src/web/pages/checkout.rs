@@ -8,7 +8,7 @@ use axum::{
 };
 use maud::{Markup, html};
 use serde_json::json;
-use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
+use warpline_money::{Status, Unit};
 
 use super::{
     Frameable, PageError,
@@ -19,7 +19,7 @@ use super::{
     methods, order, receipt,
     top_up::{self, RejectedAmount},
 };
-use crate::{InvoiceId, IssuedOffer, Record, options::Method, shop::order::OrderSummary};
+use crate::{InvoiceId, Record, options::Method, shop::order::OrderSummary};
 
 pub(super) async fn show(
     context: PageContext,
@@ -81,9 +81,9 @@ pub(super) fn page(
 ) -> Result<Response, PageError> {
     let mut context = context.for_invoice(record);
     context.is_modal = context.parameter("view").is_some_and(|view| view == "modal");
-    let (language, summary) = (context.language, context.shop.summary(record));
+    let language = context.language;
     let order = context.shop.order_summary(record)?;
-    let form = top_up::form(&context, record, &summary, refused);
+    let form = top_up::form(&context, record, &context.shop.summary(record), refused);
     let content = html! {
         @match order.status {
             Status::New if refused.is_some() && form.is_some() => {
@@ -92,7 +92,7 @@ pub(super) fn page(
                 (form.clone().unwrap_or_default())
             }
             Status::New => { (subject(language, record)) (pay(&context, record, &order, form.as_ref())) }
-            Status::Processing => (confirming(language, record, &summary)),
+            Status::Processing => (confirming(language, record, &order)),
             _ if order.is_refunded => (refunded(language, &order)),
             Status::Settled => (settled(language, record, &order)),
             Status::Expired | Status::Invalid => (ended(language, &order)),
@@ -106,14 +106,14 @@ pub(super) fn page(
         && matches!(methods::wanted(&context, record), None | Some(Method::Lightning));
     // In a modal, the web shop's own script redirects.
     let redirects =
-        record.options.redirects && summary.status == Status::Settled && !context.is_modal;
+        record.options.redirects && order.status == Status::Settled && !context.is_modal;
     let page = Page {
         title: price(language, record),
         // A live update would remove the form's error message.
         live: refused.is_none().then(|| format!("/i/{}", record.id)),
         reloads: refused.is_none() && !has_form && order.status != Status::Settled,
         redirect: record.redirect().filter(|_| redirects),
-        invoice: Some((record.id.to_string(), format!("{:?}", summary.status))),
+        invoice: Some((record.id.to_string(), format!("{:?}", order.status))),
     };
     let frameable = context.is_modal.then_some(Extension(Frameable));
     Ok((frameable, page.show(&context, &content)).into_response())
@@ -156,8 +156,8 @@ pub(super) fn pay(
         @if !order.paid.is_zero() && is_over {
             p.notice { (language.fill("invoice.late", &[("amount", &language.sum(&order.paid))])) }
         } @else if !order.paid.is_zero() {
-            @let paid = part(language, record, record.total_received());
-            @let due = part(language, record, order.due);
+            @let paid = language.sum(&order.paid);
+            @let due = language.sum(&order.rest);
             p.notice { (language.fill("pay.rest", &[("paid", &paid), ("due", &due)])) }
         } @else if !is_in_sat && record.has_bitcoin_price() && !record.awaits_amount() {
             p.soft { (language.sat(order.due)) }
@@ -170,29 +170,12 @@ pub(super) fn pay(
     }
 }
 
-/// Formats a partial amount, such as what is paid or due: in satoshis, or in the stablecoin that
-/// the payer uses.
-fn part(language: &Language, record: &Record, part: Msat) -> String {
-    let paid = record.invoice.payments.iter().find_map(|payment| match payment.source {
-        PaymentSource::Issued { amount, .. } => Some(amount.currency),
-        _ => None,
-    });
-    let is_used = |offer: &&IssuedOffer| match paid {
-        Some(currency) => offer.price.currency == currency,
-        None => !record.has_bitcoin_price(),
-    };
-    match record.offers.iter().find(is_used) {
-        Some(offer) => language.issued(offer.due(&record.invoice.terms, part)),
-        None => language.sat(part),
-    }
-}
-
-pub(super) fn confirming(language: &Language, record: &Record, summary: &Summary) -> Markup {
+pub(super) fn confirming(language: &Language, record: &Record, order: &OrderSummary) -> Markup {
     html! {
         (outcome(StatusIcon::Waiting, language.text("invoice.received")))
         p.amount { (language.price(record.price)) }
         p.note {
-            @match summary.missing_confirmations {
+            @match order.missing_confirmations {
                 0 | 1 => (language.text("invoice.block")),
                 more => (language.fill("invoice.blocks", &[("count", &more.to_string())])),
             }
@@ -205,8 +188,8 @@ fn settled(language: &Language, record: &Record, order: &OrderSummary) -> Markup
         (outcome(StatusIcon::Done, language.text("invoice.paid")))
         p.amount { (language.price(record.price)) }
         @for payment in receipt::payments(record) { p.soft { (receipt::payment(language, payment)) } }
-        @if order.excess > Msat::ZERO {
-            @let amount = part(language, record, order.excess);
+        @if !order.excess.is_zero() {
+            @let amount = language.sum(&order.excess);
             p.notice { (language.fill("invoice.overpaid", &[("amount", &amount)])) }
         }
     }

@@ -14,9 +14,8 @@ impl Language {
 /// The rows with the money that goes back to the payer, after the row of what has arrived.
 pub(super) fn refunds(language: &Language, order: &OrderSummary) -> Markup {
     let rows = [("order.returned", &order.returned), ("order.returning", &order.returning)];
-    let has_refunds = rows.iter().any(|(_, sum)| !sum.is_zero());
     html! {
-        @if has_refunds {
+        @if order.has_refunds() {
             dl.sale {
                 (fact(language.text("order.paid"), &language.sum(&order.paid)))
                 @for (key, sum) in rows {

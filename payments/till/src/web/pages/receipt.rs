@@ -7,7 +7,7 @@ use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
 use serde_json::Value;
-use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status, Unit};
+use warpline_money::{Payment, PaymentSource, PaymentState, Price, Status, Unit};
 
 use super::{
     PageError,
@@ -51,7 +51,7 @@ pub(super) async fn show(
                 @if let Some(order) = record.order_id() { (fact(language.text("fact.order"), &order)) }
                 @if let Some(text) = description(&record) { (fact(language.text("fact.item"), text)) }
             }
-            (sale(language, &record))
+            (sale(language, &record, order.accepted))
             (order::refunds(language, &order))
             dl { @if is_paid_in_bitcoin(&record) { (conversion(language, &record)) } }
             @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
@@ -91,7 +91,7 @@ pub(super) fn tip(language: &Language, record: &Record) -> Option<String> {
 }
 
 /// The lines of the cart, the tip, the total and the taxes in it.
-fn sale(language: &Language, record: &Record) -> Markup {
+fn sale(language: &Language, record: &Record, accepted: Option<Price>) -> Markup {
     let unit = record.price.unit();
     let data = pos_data(record);
     let list = |name: &str| data[name].as_array().into_iter().flatten();
@@ -108,7 +108,7 @@ fn sale(language: &Language, record: &Record) -> Markup {
             @for it in list("cart") { @if let Some(line) = line(language, it, unit) { (line) } }
             @if let Some(tip) = tip(language, record) { (fact(language.text("receipt.tip"), &tip)) }
             div.total { dt { (language.text("receipt.total")) } dd { (language.price(record.price)) } }
-            @if let Some(less) = accepted(record) { (fact(language.text("receipt.accepted"), &language.price(less))) }
+            @if let Some(less) = accepted { (fact(language.text("receipt.accepted"), &language.price(less))) }
         }
         dl.taxes {
             @for (percent, amount) in taxes {
@@ -117,14 +117,6 @@ fn sale(language: &Language, record: &Record) -> Markup {
             @if let Some(tax) = tax { (fact(tax_name, &money(tax))) }
         }
     }
-}
-
-/// What has arrived, if the merchant has accepted less than the price.
-fn accepted(record: &Record) -> Option<Price> {
-    let (terms, arrived) =
-        (&record.invoice.terms, payments(record).map(|it| it.amount).sum::<Msat>());
-    let is_short = arrived > Msat::ZERO && arrived.plus(terms.max_shortfall) < terms.amount;
-    (is_short && record.has_bitcoin_price()).then(|| record.value_of(arrived))
 }
 
 /// A line of the cart. `None` if it has neither a title nor a price.

@@ -12,11 +12,9 @@ use super::{
     PageError, Pages,
     context::PageContext,
     frame::{self, Page, StatusIcon, fact, outcome},
-    id,
-    language::Language,
-    lnurl, qr,
+    id, lnurl, qr,
 };
-use crate::{Problem, Record, RefundKey, Shop, Transfer, TransferKind, ledger::PullTerms};
+use crate::{Problem, RefundKey, Shop, Transfer, ledger::PullTerms};
 
 fn find(shop: &Shop, key: &str) -> Result<(RefundKey, Transfer), PageError> {
     let key = id(key)?;
@@ -40,10 +38,12 @@ fn page(context: PageContext, key: &str, typed: &str) -> Result<Response, PageEr
     };
     let (language, pull) = (context.language, context.shop.pull(refund.id)?);
     let problem = context.shop.ledger().problem(&refund)?;
+    let ordered = pull.price.filter(|price| price.unit() != Unit::Satoshi);
+    let booked = context.shop.sum_of(&refund)?.value().filter(|_| record.is_some());
+    let value = ordered.map(|price| (price.amount(), price.unit())).or(booked);
     let amount = html! {
         p.amount { (language.sat(refund.amount)) }
-        @if let Some(price) = pull.price.filter(|it| it.unit() != Unit::Satoshi) { p.soft { (language.price(price)) } }
-        @if let Some(value) = record.as_ref().and_then(|it| value(language, &refund, it)) { p.soft { (value) } }
+        @if let Some((amount, unit)) = value { p.soft { (language.amount(amount, unit)) } }
     };
     let content = html! {
         @if let TransferState::Open { .. } = &refund.state {
@@ -95,15 +95,6 @@ pub(super) async fn changes(
 ) -> Result<Response, PageError> {
     let (_, refund) = find(&pages.shop, &key)?;
     Ok(pages.events(refund.id.0))
-}
-
-/// The part of the customer's payment that a refund returns, in the currency and at the rate of the invoice.
-fn value(language: &Language, refund: &Transfer, record: &Record) -> Option<String> {
-    let (TransferKind::Refund { share, .. }, Some(rate)) = (refund.kind, record.rate) else {
-        return None;
-    };
-    let amount = language.amount(rate.value(share), Unit::Currency(rate.currency));
-    Some(language.fill("refund.share", &[("amount", &amount)]))
 }
 
 /// The icon, and the translation keys of the headline and the text, for a claimed refund.

@@ -296,13 +296,13 @@ fn progress(
     delivery_status: Option<Markup>,
     order: &OrderSummary,
 ) -> Response {
-    let (language, summary) = (context.language, context.shop.summary(record));
+    let language = context.language;
     let (amount, to) = (language.price(remittance.arrives()), short(&remittance.to));
     let content = html! {
         p.subject { (language.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
-        @match (summary.status, delivery_status) {
+        @match (order.status, delivery_status) {
             (Status::New, _) => (pay(context, record, order, None)),
-            (Status::Processing, _) => (confirming(language, record, &summary)),
+            (Status::Processing, _) => (confirming(language, record, order)),
             (_, Some(delivery_status)) => (delivery_status),
             (_, None) if !order.paid.is_zero() => {
                 (outcome(StatusIcon::Back, language.text("remit.unsent")))

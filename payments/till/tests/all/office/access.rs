@@ -185,7 +185,11 @@ async fn a_session_ends_with_a_logout_a_new_password_a_removal_and_time() {
     world.skip(11 * 3_600);
     assert!(!is_in(&mut owner));
     owner.log_in("olga", "another password");
-    world.skip(12 * 3_600);
+    // An open page loads itself, which is no use.
+    for _ in 0..12 {
+        owner.send(("GET", "/office/pos"), &[("x-background", "1")], "").shows("Log out");
+        world.skip(3_600);
+    }
     assert!(!is_in(&mut owner));
 }
 

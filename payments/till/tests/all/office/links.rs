@@ -28,6 +28,8 @@ async fn a_link_lasts_and_is_paid_once() {
 
     world.advance(400 * 24 * 3_600);
     world.restart(|_| {}).await;
+    let expired = world.page(&format!("/i/{}", invoices(&world)[0].id)).await.1;
+    assert!(expired.contains(&format!("href=\"{path}\">Try again")), "{expired}");
     world.page(&path).await;
     let second = invoices(&world)[0].id;
     world.pay_by_lightning(second, 20_000).await;

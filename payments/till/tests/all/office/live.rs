@@ -1,5 +1,7 @@
 //! Pages that stay open in Chromium while their subject changes, or the shop goes away.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::{Value, json};
 use tokio::{
     io::copy_bidirectional,
@@ -39,24 +41,11 @@ async fn breakable(server: &str) -> (String, watch::Sender<bool>) {
     (url, switch)
 }
 
-/// Checks that the page fits a small phone. With `WARPLINE_PICTURES=FOLDER`, it saves the page there.
-fn look(browser: &Browser, name: &str) {
-    for (width, is_dark) in [(320, false), (320, true), (1280, false), (1280, true)] {
-        browser.set_viewport(width, 900);
-        browser.set_dark(is_dark);
-        let fits =
-            "return document.documentElement.scrollWidth <= document.documentElement.clientWidth";
-        assert_eq!(browser.run(fits), true, "{name} at {width}");
-        if let Ok(folder) = std::env::var("WARPLINE_PICTURES") {
-            browser.save_screenshot(format!("{folder}/live-{name}-{width}-{is_dark}.png"));
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs chromedriver"]
 async fn a_checkout_follows_a_late_payment_its_refund_and_an_outage() {
-    let world = World::watching(&[Via::Node]).await;
+    let mut world = World::watching(&[Via::Node]).await;
+    let rate = world.move_rates(50_000).await;
     let browser = Browser::start(1280);
     let (pages, switch) = breakable(&world.pages).await;
     let id = world.invoice("10", "EUR").await;
@@ -64,17 +53,28 @@ async fn a_checkout_follows_a_late_payment_its_refund_and_an_outage() {
     browser.wait_for("Open wallet");
     switch.send_replace(false);
     assert!(!browser.wait_for("The connection to the shop is lost").contains("Open wallet"));
-    look(&browser, "offline");
+    browser.look("live-offline");
     switch.send_replace(true);
     assert!(!browser.wait_for("Open wallet").contains("is lost"));
 
+    let payment = world.pay(id, 20_000);
+    browser.wait_for("Payment received");
+    assert!(world.bitcoin.forget(payment));
+    world.bitcoin.mine(1);
+    browser.wait_for("A payment has disappeared");
+    browser.look("live-lost");
+
+    let id = world.invoice("10", "EUR").await;
+    browser.open(&format!("{pages}/i/{id}"));
+    browser.wait_for("Open wallet");
+    rate.store(40_000, Ordering::Relaxed);
     world.skip(100_000);
     browser.wait_for("Nothing was paid");
     world.pay(id, 20_000);
     world.bitcoin.mine(1);
     browser.wait_for("arrived, but too late");
     world.until("the block", || world.record(id).invoice.is_final(world.shop.height())).await;
-    look(&browser, "late");
+    browser.look("live-late");
 
     for (method, end, outcome) in
         [("DELETE", "", "No longer valid"), ("POST", "/mark-paid", "The money was sent")]
@@ -89,14 +89,15 @@ async fn a_checkout_follows_a_late_payment_its_refund_and_an_outage() {
         browser.wait_for(outcome);
         browser.open(&format!("{pages}/i/{id}"));
     }
-    browser.wait_for("The shop has returned your money");
-    look(&browser, "refunded");
+    assert!(browser.wait_for("The shop has returned your money").contains("(10.00\u{a0}EUR)"));
+    browser.look("live-refunded");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs chromedriver"]
 async fn a_cashier_at_the_keypad_and_an_owner_see_a_payment_arrive() {
-    let world = World::with_lightning().await;
+    let mut world = World::with_lightning().await;
+    let rate = world.move_rates(80_000).await;
     let browser = Browser::start(1280);
     let mut owner = world.user("olga", Role::Owner).await;
     let (office, switch) = breakable(&world.api).await;
@@ -108,6 +109,8 @@ async fn a_cashier_at_the_keypad_and_an_owner_see_a_payment_arrive() {
     ));
     browser.wait_for("Charge");
     browser.wait_until("return document.activeElement.name === 'amount'");
+    // The second half of a double tap on "Next sale".
+    browser.run("document.querySelector('[data-key=\"7\"]').dispatchEvent(new MouseEvent('click', { bubbles: true, detail: 2 }))");
     browser.press("12,");
     let mut charge = |euros| sold(&world, &owner.submit("/office/pos", &[("amount", euros)])).id;
     let first = charge("8");
@@ -117,16 +120,35 @@ async fn a_cashier_at_the_keypad_and_an_owner_see_a_payment_arrive() {
     browser.wait_for("Settled");
     browser.click("5");
     assert_eq!(browser.run("return document.querySelector('input.amount').value"), "12.5");
-    look(&browser, "counter");
+    browser.look("live-counter");
 
     browser.open(&format!("{office}/office/invoices/{second}"));
     browser.wait_for("New");
     world.settle(second).await;
     browser.wait_for("Received");
     let terms = json!({ "refundVariant": "Custom", "customAmount": 30, "customCurrency": "EUR" });
-    world.refund(second, terms).await;
-    browser.wait_for("Being refunded");
+    rate.store(64_000, Ordering::Relaxed);
+    world.skip(600);
+    let refund = world.refund(second, terms).await.1;
+    assert!(browser.wait_for("Being refunded").contains("(30.00\u{a0}EUR)"), "{refund}");
     switch.send_replace(false);
     browser.wait_for("The connection to the shop is lost");
-    look(&browser, "invoice");
+    browser.look("live-invoice");
+    switch.send_replace(true);
+    browser.open(&format!("{office}/office/invoices"));
+    browser.click("New invoice");
+    browser.look("live-list");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromedriver"]
+async fn a_sender_sees_that_a_bank_payout_is_cancelled() {
+    let world = World::with_lightning().await;
+    let browser = Browser::start(1280);
+    let (key, payout) = world.paid_payout().await;
+    browser.open(&format!("{}/remit/{key}", world.pages));
+    browser.wait_for("Padala Bank pays the money");
+    assert_eq!(world.cancel_payout(&payout, Value::Null).await.0, 200);
+    browser.wait_until("return !document.body.innerText.includes('Padala Bank pays') && document.querySelector('a[href*=refund]')");
+    browser.look("live-cancelled");
 }

@@ -8,7 +8,7 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
-use warpline_money::TransferState;
+use warpline_money::{PaymentState, TransferState};
 use warpline_till::{InvoiceId, Role};
 
 use super::{Reply, Visitor};
@@ -76,6 +76,7 @@ async fn a_refund_has_one_amount_everywhere() {
     let payout = format!("/office/payouts/{}", refund["id"].as_str().unwrap());
     let mut owner = world.user("olga", Role::Owner).await;
     owner.get(&path(id)).shows("Being refunded 46 875 sat (30.00 EUR)").lacks("37 500");
+    world.payer_reads(&format!("/refund/{}", key(&refund))).await.shows("46 875 sat 30.00 EUR");
     world.claim(&refund).await;
     owner.get(&path(id)).shows("Refunded 46 875 sat (30.00 EUR)").lacks("37 500");
     owner.get(&payout).shows("Refunded: 46 875 sat (30.00 EUR)").lacks("37 500");
@@ -201,13 +202,79 @@ async fn staff_cancel_only_unpaid_sales_of_the_counter() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_counter_says_when_it_has_no_rate() {
+    let mut world = World::with_lightning().await;
+    world.move_rates(0).await;
+    let mut staff = world.user("sam", Role::Staff).await;
+    staff.submit(POS, &[("amount", "8")]).shows("has no exchange rate").lacks("sat");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_list_makes_invoices_and_keeps_the_order_of_one_second() {
+    let world = World::with_lightning().await;
+    let mut owner = world.user("olga", Role::Owner).await;
+    let list = "/office/invoices";
+    let refused = owner.submit(list, &[("price", "1,500"), ("order", "A")]);
+    assert!(refused.html.contains("<details class=\"panel\" open>"), "{}", refused.text());
+    for order in 0..20 {
+        let fields = [("price", "12,50"), ("order", &order.to_string()), ("description", "Tea")];
+        owner.submit(list, &fields).shows("Give its link to the payer").shows("12.50 EUR");
+    }
+    let page = owner.get(list);
+    let shown = page.html.split("<bdi>").skip(1).map(|it| it.split('<').next().unwrap().to_owned());
+    assert_eq!(Vec::from_iter(shown), Vec::from_iter((0..20).rev().map(|it| it.to_string())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_the_commands_stays() {
+    let world = World::new().await;
+    let mut owner = world.user("olga", Role::Owner).await;
+    let keys = world.call("GET", "/api-keys", Value::Null).await.1;
+    let id = keys[0]["id"].as_str().unwrap();
+    let page = owner.get("/office/keys");
+    page.shows("replaces it at each start").lacks("Revoke");
+    owner.submit_to(&page, &format!("/office/keys/{id}/revoke"), &[]).shows("need this key");
+    assert_eq!(world.call("DELETE", &format!("/api-keys/{id}"), Value::Null).await.0, 422);
+    assert!(world.accepts(&world.key).await);
+}
+
 /// The satoshis and the euros in the row `name` of a page, or zeros if it has none.
 fn row(page: &Reply, name: &str) -> [Decimal; 2] {
     let Some((_, rest)) = page.html.split_once(&format!("<dt>{name}</dt>")) else {
         return [Decimal::ZERO; 2];
     };
     let (bitcoin, value) = rest.split("</dd>").next().unwrap().split_once('(').unwrap();
-    [bitcoin, value].map(|it| number(&it.replace(|it: char| !it.is_ascii_digit() && it != '.', "")))
+    [bitcoin, value].map(digits)
+}
+
+fn digits(text: &str) -> Decimal {
+    number(&text.replace(|it: char| !it.is_ascii_digit() && it != '.', ""))
+}
+
+/// Pays without a block. The payer then spends the coins elsewhere, or replaces the payment by a smaller one.
+async fn pay_and_replace(world: &World, id: InvoiceId, is_taken_back: bool) {
+    let count =
+        |state| world.record(id).invoice.payments.iter().filter(|it| it.state == state).count();
+    let gone = count(PaymentState::Gone);
+    let known = world.record(id).invoice.payments.len();
+    let first = world.pay(id, 150_000);
+    world.until("the payment", || world.record(id).invoice.payments.len() > known).await;
+    if is_taken_back {
+        assert!(world.bitcoin.forget(first));
+    } else {
+        let address = world.record(id).address.unwrap().assume_checked();
+        world.bitcoin.replace(first, &address, bitcoin::Amount::from_sat(20_000)).unwrap();
+    }
+    world.bitcoin.mine(6);
+    let is_seen = || {
+        let invoice = world.record(id).invoice;
+        invoice.payments.len() == known + 1 + usize::from(!is_taken_back)
+            && count(PaymentState::Gone) > gone
+            && world.shop.height() == world.bitcoin.height()
+            && invoice.is_final(world.shop.height())
+    };
+    world.until("the replacement", is_seen).await;
 }
 
 /// Compares the pages of each order with the journal.
@@ -233,6 +300,27 @@ async fn compare(world: &World, owner: &mut Visitor, orders: &[InvoiceId]) {
         let api = world.call("GET", &format!("/stores/till/invoices/{id}"), Value::Null).await.1;
         let badge = format!(">{}</span>", api["status"].as_str().unwrap());
         assert!(office.html.contains(&badge), "{api}");
+        // The API rounds the sum down, and the journal rounds each payment.
+        let difference = number(api["paidAmount"].as_str().unwrap()) - booked("from")[1];
+        assert!(difference.abs() < Decimal::new(5, 2), "{api}");
+        let can_settle = api["availableStatusesForManualMarking"][0] == "Settled";
+        assert_eq!(can_settle, office.html.contains("value=\"settled\""), "{api}");
+        if api["status"] == "Settled" {
+            let receipt = world.payer_reads(&format!("/i/{id}/receipt")).await;
+            assert_eq!(row(&receipt, "Refunded"), booked("to"), "{}", receipt.text());
+        }
+        let mut sent = [Decimal::ZERO; 2];
+        for refund in world.shop.transfers_of(id).unwrap() {
+            let page =
+                world.payer_reads(&format!("/refund/{}", refund.kind.claim_key().unwrap())).await;
+            if page.text().contains("The money was sent") {
+                let after =
+                    |start: &str| page.html.split_once(start).unwrap().1.split('<').next().unwrap();
+                sent[0] += digits(after("<p class=\"amount\">"));
+                sent[1] += digits(after("<p class=\"soft\">"));
+            }
+        }
+        assert_eq!(sent, booked("to"));
     }
 }
 
@@ -277,7 +365,7 @@ async fn the_pages_agree_with_the_journal_after_each_step_of_random_histories() 
             .unwrap()
             .into_iter()
             .find(|it| it.state == TransferState::OPEN);
-        match (random.random_range(0..12), unclaimed) {
+        match (random.random_range(0..14), unclaimed) {
             (0..3, _) => {
                 world.pay_finally(id, [40_000, 160_000, 200_000][random.random_range(0..3)]).await
             }
@@ -294,6 +382,7 @@ async fn the_pages_agree_with_the_journal_after_each_step_of_random_histories() 
                 rate.store(random.random_range(40_000..70_000), Ordering::Relaxed);
                 world.skip(200);
             }
+            (9..11, _) => pay_and_replace(&world, id, random.random()).await,
             _ => act(&mut owner, id, &mut random),
         }
         if step % 40 == 39 {

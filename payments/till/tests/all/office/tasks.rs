@@ -80,7 +80,7 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
         .shows("1 invoice was paid late, short or too much");
 
     let page = owner.get(&path(short));
-    page.shows("15 000 sat of 20 000 sat arrived: 75 %");
+    page.shows("15 000 sat (7.50 EUR) arrived: 75 % of the price");
     owner
         .submit_to(&page, &format!("{}/decision", path(short)), &[("decision", "settled")])
         .shows("is settled");
