@@ -23,16 +23,16 @@ use warpline_hub::HubClient;
 use warpline_lightning::{ConnectedWallet, LightningNode};
 use warpline_server::Responses;
 use warpline_till::{
-    Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, OWN_KEY_LABEL, Payout, Permission,
-    Policy, Shop, ShopConfig, Wallet, api, follow_issued, office, open_store, pages, store::Store,
-    watch_coins, watch_node,
+    Cashier, Clock, CoinPayout, CoinWallet, Connections, KeyInfo, Lightning, OWN_KEY_LABEL, Payout,
+    Permission, Policy, Shop, ShopConfig, Wallet, api, follow_issued, office, open_store, pages,
+    store::Store, watch_coins, watch_node,
 };
 use warpline_voucher::Vouchers;
 
 pub(crate) use self::paywall::GateArgs;
 use self::{
     node::NodeGuard,
-    paywall::{gate_config, gate_connections, open_gate},
+    paywall::{gate_config, open_gate},
 };
 use crate::{
     admin::AdminHandler,
@@ -42,11 +42,6 @@ use crate::{
     },
     damage, greeting, loss, shutdown, vouchers, withdrawals,
 };
-
-/// The most connections to the checkout pages. The usual limit of a process is 1,024 file
-/// descriptors.
-const MAX_PAGE_CONNECTIONS: usize = 500;
-const MAX_API_CONNECTIONS: usize = 1000;
 
 /// How long the shop waits for its channels or its coins before it opens.
 const STARTUP_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -206,7 +201,7 @@ impl OpenedShop {
             anyhow::Ok(())
         };
         tokio::select! {
-            never = warpline_server::serve(api, routes, MAX_API_CONNECTIONS, Responses::Free) => match never {},
+            never = warpline_server::serve(api, routes, Connections::of_this_process().api, Responses::Free) => match never {},
             () = self.shop.run_without_webhooks() => return Err(damage::failure(&self.store, "shop")),
             () = self.cashier.run() => {}
             result = report => result?,
@@ -341,6 +336,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
         tokio::spawn(mailer.run(shop.clone()));
     }
     let vouchers = gate.as_ref().and_then(|(.., vouchers)| vouchers.clone());
+    let connections = Connections::of_this_process();
     let paywall = async {
         match gate {
             Some((listener, routes, vouchers)) => {
@@ -352,7 +348,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
                 };
                 let routes = shutdown::track_requests(routes);
                 tokio::select! {
-                    never = warpline_server::serve(listener, routes, gate_connections(), Responses::Paid) => match never {},
+                    never = warpline_server::serve(listener, routes, connections.gate, Responses::Paid) => match never {},
                     () = claim => {}
                 }
             }
@@ -363,7 +359,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
     let pages = warpline_server::serve(
         pages,
         pages::routes(shop.clone()),
-        MAX_PAGE_CONNECTIONS,
+        connections.pages,
         Responses::Free,
     );
     tokio::select! {

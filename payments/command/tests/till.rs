@@ -14,6 +14,8 @@ mod hub;
 mod issued_money;
 #[path = "till/keys.rs"]
 mod keys;
+#[path = "till/open_pages.rs"]
+mod open_pages;
 #[path = "till/pegs.rs"]
 mod pegs;
 #[path = "till/recovery.rs"]

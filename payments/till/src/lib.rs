@@ -104,7 +104,7 @@ pub use sources::{
 pub use sources::{FeeEstimates, Probe, ServerPause, routes};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
 pub use web::gate::attached::{AttachedPayments, Cost};
-pub use web::{api, gate, office, pages};
+pub use web::{api, connections::Connections, gate, office, pages};
 pub use {
     receive::issued::IssuedCost,
     wallet::Claim,

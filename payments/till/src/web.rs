@@ -8,6 +8,7 @@
 //! Another audience gets a module beside them. This is the top layer: no other module imports it.
 
 pub mod api;
+pub(crate) mod connections;
 pub mod gate;
 mod limit;
 mod live;

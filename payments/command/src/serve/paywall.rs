@@ -10,7 +10,7 @@ use warpline_money::FinePrice;
 use warpline_till::gate::{self, GateConfig, Paths, Tariff};
 use warpline_voucher::Vouchers;
 
-use super::{MAX_API_CONNECTIONS, MAX_PAGE_CONNECTIONS, OpenedShop, listen};
+use super::{OpenedShop, listen};
 use crate::{config::public_url, vouchers::VoucherArgs};
 
 /// How long a pass lasts by default, in minutes.
@@ -47,13 +47,6 @@ pub struct GateArgs {
     /// The folder of the shop.
     #[arg(default_value = "till", value_name = "DIR")]
     pub(crate) directory: PathBuf,
-}
-
-/// The most connections to the paywall. Each needs a second file descriptor for the service.
-pub(super) fn gate_connections() -> usize {
-    warpline_format::resources::raise_file_limit();
-    let others = MAX_PAGE_CONNECTIONS + MAX_API_CONNECTIONS;
-    (warpline_format::resources::file_limit().saturating_sub(others) / 3).clamp(250, 2_000)
 }
 
 pub(super) fn gate_config(args: &GateArgs) -> anyhow::Result<GateConfig> {

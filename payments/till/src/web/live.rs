@@ -14,20 +14,17 @@ use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
 use crate::Shop;
 
-/// The maximum number of open event streams (SSE) of one audience. Further pages poll.
-const MAX_STREAMS: usize = 10_000;
-
-/// One permit for each open event stream.
+/// One permit for each open event stream (SSE). Further pages poll.
 #[derive(Clone)]
 pub(super) struct Streams(Arc<Semaphore>);
 
-impl Default for Streams {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_STREAMS)))
-    }
-}
-
 impl Streams {
+    /// A stream keeps its connection, so a quarter of the server's `connections` stays free. Otherwise the open pages
+    /// would keep each new payer waiting.
+    pub(super) fn within(connections: usize) -> Self {
+        Self(Arc::new(Semaphore::new(connections * 3 / 4)))
+    }
+
     /// Sends an event for each change of `subject`, such as an invoice or a transfer. The page loads itself again when
     /// the connection opens, so it misses no change.
     pub(super) fn open(self, shop: &Shop, subject: u128) -> Response {

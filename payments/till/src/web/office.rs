@@ -81,7 +81,7 @@ pub fn routes(cashier: Cashier) -> Router {
         cashier,
         sessions: Arc::default(),
         passwords: Arc::default(),
-        streams: Streams::default(),
+        streams: Streams::within(crate::Connections::of_this_process().api),
     };
     let script = concat!(include_str!("live.js"), include_str!("office/script.js"));
     let only = |role| from_fn_with_state((office.clone(), role), guard::require_role);

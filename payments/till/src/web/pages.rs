@@ -98,7 +98,7 @@ pub fn routes(shop: Shop) -> Router {
     }
     let pages = Pages {
         shop,
-        streams: Streams::default(),
+        streams: Streams::within(crate::Connections::of_this_process().pages),
         public: Arc::new(RateLimiter::new(MAX_SALES_PER_S)),
     };
     routes
