@@ -132,6 +132,11 @@ fn pays_a_friend(visit: &Visit) -> U256 {
     visit.shows("and this page offers at most");
     set_cap("50000000");
     visit.pay(&friend.to_string(), "12,345");
+    visit.shows("Pay now");
+    let second_click = "const button = document.querySelector('main form .primary');
+        button.dispatchEvent(new MouseEvent('click', { detail: 2, cancelable: true }));
+        return button.ariaBusy";
+    assert!(visit.browser.run(second_click).is_null());
     let fee = confirm(visit, "Pay now", "−12,345 sat");
     assert_eq!(visit.funds(friend) - before, sat(12_345));
     visit.pay(&friend.to_string(), "0.00012345 btc");
@@ -372,8 +377,6 @@ fn a_browser_wallet_pays_once(visit: &Visit) {
     visit.browser.press(Browser::ENTER);
     let link = visit.value("Link");
     assert_eq!(visit.scan(), link);
-    let request = visit.browser.run("return location.hash.slice(1)");
-    let request = request.as_str().unwrap();
     visit.demo.faucet("/coins", &json!({ "account": friend, "amount_sat": 777 }));
     visit.shows("Check whether one is for this request");
     let before = before + sat(777);
@@ -405,7 +408,8 @@ fn a_browser_wallet_pays_once(visit: &Visit) {
         visit.shows("Activity");
     };
     switch("Test account 2");
-    visit.go(request);
+    visit.go("request");
+    visit.choose("Tea & 100% cake?");
     visit.shows("This request is paid");
     visit.look("request");
     switch("Wallet of ethers");

@@ -25,7 +25,8 @@ fn a_visitor_pays_with_euros_in_public_and_in_private() {
         visit.browser.press(Browser::ENTER);
         visit.shows(advice);
     }
-    visit.send(&own.to_string(), "Amount", "400");
+    visit.send(&own.to_string(), "Amount", "€400");
+    visit.shows("Paid to 0x");
     visit.shows("−400.00 EUR");
     keeps_the_gas_to_repay(&visit);
     super::liquidation::leaves_a_trace_and_no_dust(&visit);

@@ -78,9 +78,10 @@ const knownCall = ({ kind, transaction }) =>
  * @param {Session} session
  * @param {Entry} entry
  * @param {Item["label"]} label
+ * @param {ContractEvent[]} events Those of its transaction.
  * @returns {Pick<Item, "icon" | "title" | "stage">}
  */
-function describe(session, entry, label) {
+function describe(session, entry, label, events) {
   const [call, other] = [knownCall(entry), abbreviate(entry.other ?? "")];
   if (entry.has_failed) return { icon: "cross", title: "Failed transaction" };
   if (entry.kind === "deposit") return { icon: "deposit", title: "Deposit" };
@@ -89,8 +90,10 @@ function describe(session, entry, label) {
     return { icon: "back", title: BigInt(entry.change) > 0n ? "From a contract" : "To a contract" };
   const { to, input = "" } = entry.transaction ?? {};
   const isToken = session.tokens.some((token) => token.address === to);
-  if (isToken && input.startsWith(SELECTORS["transfer(address,uint256)"]))
-    return { icon: "pay", title: `To ${label.name ?? abbreviate(address(words(input.slice(10))[0]))}` };
+  if (isToken && input.startsWith(SELECTORS["transfer(address,uint256)"])) {
+    const receiver = events.find((event) => event.kind === "transfer")?.other ?? address(words(input.slice(10))[0]);
+    return { icon: "pay", title: `To ${label.name ?? abbreviate(receiver)}` };
+  }
   if (call) return { icon: call.icon, title: call.title };
   if (entry.withdrawal) {
     const state = session.requests.get(entry.withdrawal.id)?.state ?? "";
@@ -189,8 +192,9 @@ function entryItems(session, ownEvents) {
       entry.kind === "sent" ? `nonce=${Number(entry.transaction?.nonce)}` : `block=${entry.block}&item=${position}`;
     const change = BigInt(entry.change) + (entry === call ? BigInt(returned.change) : 0n);
     const { block, time } = entry;
-    const cash = cashOf(session, ownEvents.get(entry.transaction?.hash) ?? []);
-    return [{ entry, block, time, link: `#entry?${query}`, change, cash, label, ...describe(session, entry, label) }];
+    const events = ownEvents.get(entry.transaction?.hash) ?? [];
+    const item = { entry, block, time, link: `#entry?${query}`, change, cash: cashOf(session, events), label };
+    return [{ ...item, ...describe(session, entry, label, events) }];
   });
 }
 

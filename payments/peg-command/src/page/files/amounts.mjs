@@ -16,6 +16,8 @@ export const SAT = { name: "sat", spellings: ["sat", "sats", "satoshi", "satoshi
 export const BTC = { name: "BTC", spellings: ["btc", "bitcoin", "bitcoins"], scale: 18, decimals: 8 };
 
 const MAX_LENGTH = 60;
+/** @type {Record<string, string>} */
+const CURRENCY_SIGNS = { "€": "EUR", $: "USD", "£": "GBP" };
 
 /** @param {number | bigint} satoshis */
 export const fromSat = (satoshis) => BigInt(satoshis) * WEI_PER_SAT;
@@ -31,7 +33,8 @@ export const divideUp = (a, b) => (a + b - 1n) / b;
  * @param {Unit[]} units
  */
 export function readAmount(text, chosen, units) {
-  const normalized = text.normalize("NFKC").trim();
+  const [, sign = "", rest] = /^([€$£]?)(.*)$/s.exec(text.normalize("NFKC").trim()) ?? [];
+  const normalized = (rest + sign).replace(/[€$£]$/, (found) => CURRENCY_SIGNS[found]).trim();
   if (!normalized) throw new Error("Enter an amount.");
   const [, number, name] =
     (normalized.length <= MAX_LENGTH && /^([\d.,\s_'’]*[\d.,])\s*(\p{L}*)$/u.exec(normalized)) || [];

@@ -170,6 +170,8 @@ export function progressBar(percent, kind, label) {
  */
 export function form(label, action, ...fields) {
   const [button, errorText] = [h("button", "button primary", label), h("p", { class: "problem", role: "alert" })];
+  // The second half of a double click on "Review" can land on the next view's "Pay now".
+  button.addEventListener("click", (event) => event.detail > 1 && event.preventDefault());
   /** @param {Event} event */
   const submit = async (event) => {
     event.preventDefault();

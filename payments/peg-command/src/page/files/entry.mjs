@@ -71,7 +71,8 @@ const statusIcon = (name, kind) => h("span", `mark large ${kind}`, icon(name));
  */
 function details(root, session, entry, { title, change, cash, stage, label }) {
   const isPayment = entry.transaction?.input === "0x" && !entry.has_failed;
-  const fallback = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
+  const headline = isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title.replace(/^To /, "Paid to ");
+  const fallback = { title: headline, parts: [], rows: [] };
   /** @type {Progress} */
   const progress = entry.has_failed
     ? fallback

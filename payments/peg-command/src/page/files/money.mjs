@@ -1,13 +1,14 @@
 // One stablecoin: its balance, its movements, and payments with it.
 
+import { activityItems, activityRow } from "./activity.mjs";
 import { card, copyable, factList, form, h, heading, notice, setChildren } from "./dom.mjs";
 import { amountField, textField } from "./fields.mjs";
-import { duplicateWarning, movementRows, readMovements, startPolling } from "./movements.mjs";
+import { duplicateWarning, readMovements, startPolling } from "./movements.mjs";
 import { testRecipients } from "./pay.mjs";
 import { checkInvoice, invoiceFacts, readReceiver } from "./receivers.mjs";
 import { review } from "./review.mjs";
 import { encode, fetchJson } from "./server.mjs";
-import { refresh } from "./state.mjs";
+import { live, refresh } from "./state.mjs";
 import { saveLocal } from "./storage.mjs";
 import { formatToken, formatTokenExact, readHoldings } from "./tokens.mjs";
 import { signTyped } from "./wallets.mjs";
@@ -23,7 +24,13 @@ const EIP3009_TYPE =
 
 /** @type {import("./state.mjs").View} */
 export function stablecoin(root, session, query) {
-  const [balance, forms, history] = [h("div", "stack"), h("div", "stack"), h("div", "stack")];
+  const balance = h("div", "stack");
+  const forms = h("div", "stack");
+  const movements = () => {
+    const items = activityItems(session).filter(({ cash }) => cash.some(({ token }) => token.address === query.get("token")));
+    return [h("h2", "", "Latest movements"), ...items.map(activityRow), h("a", { href: "#home" }, "See all activity")];
+  };
+  const history = card(live(movements));
   const read = async () => {
     const token = (await readHoldings(session.account)).find((it) => it.address === query.get("token"));
     if (!token) throw new Error("The operator does not offer this token.");
@@ -35,10 +42,7 @@ export function stablecoin(root, session, query) {
     if (token.balance === shownBalance) return;
     setChildren(balance, card(h("h2", "", token.name), h("p", "figure", formatToken(token, token.balance))));
     if (!forms.firstChild) setChildren(forms, ...payForm(token));
-    setChildren(
-      history,
-      card(...movementRows(token, await readMovements(session.account, token.address), "your private balance")),
-    );
+    await refresh();
     shownBalance = token.balance;
   });
   /** @param {Holding} token */
@@ -80,7 +84,7 @@ async function pay(root, session, token, receiver) {
     const steps = [{ name: "Pay", to: token.address, data: encode("transfer(address,uint256)", account, value) }];
     const texts = { title: "Review the payment", amount, action: "Pay now", facts: invoiceFacts(receiver), notes };
     const before = () => checkInvoice(receiver);
-    return review(root, session, { ...texts, steps, label: { name, text }, isSpending: true, before, next });
+    return review(root, session, { ...texts, steps, label: { name, text }, isSpending: true, before });
   }
   const confirm = async () => {
     await checkInvoice(receiver);

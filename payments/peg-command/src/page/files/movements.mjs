@@ -1,4 +1,4 @@
-// The latest transfers of a stablecoin, public or private.
+// The latest transfers of a stablecoin, for the private view and for the warning of a repeated payment.
 
 import { abbreviate, date, h, icon, notice, timeOrDate, toSentence } from "./dom.mjs";
 import { fetchJson, settings } from "./server.mjs";
@@ -32,11 +32,10 @@ export const partyName = (account) => (BigInt(account) === 0n ? "the issuer" : a
 /**
  * @param {import("./tokens.mjs").Token} token
  * @param {Movement[]} movements
- * @param {string} pool What the rows call the pool.
  */
-export function movementRows(token, movements, pool) {
+export function movementRows(token, movements) {
   const lines = movements.map(({ is_received, other, amount, time }) => {
-    const name = other.toLowerCase() === settings.pool ? pool : partyName(other);
+    const name = other.toLowerCase() === settings.pool ? "your public balance" : partyName(other);
     const [kind, word, sign] = is_received ? [" good", "From", "+"] : ["", "To", "−"];
     return h(
       "div",

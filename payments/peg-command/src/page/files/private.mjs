@@ -14,7 +14,7 @@ import { deriveSecret, downloadLink, importForm, randomHex, withNewKey } from ".
 /**
  * @typedef {import("./state.mjs").Session} Session
  * @typedef {import("./review.mjs").Step} Step
- * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover, secret: string, isVersion2: boolean, hasNewKey?: boolean }} PrivateWallet
+ * @typedef {{ session: Session, token: import("./tokens.mjs").Token, prover: import("./prover.mjs").Prover, secret: string, isVersion2: boolean, news?: string }} PrivateWallet
  */
 
 const POOL = settings.pool ?? "";
@@ -113,12 +113,13 @@ export function privateBalance(root, session, query) {
           moveForm(root, wallet),
           keyCard(root, wallet),
         );
-      setChildren(history, card(...movementRows(wallet.token, await movements(wallet), "your public balance")));
+      setChildren(history, card(...movementRows(wallet.token, await movements(wallet))));
     }
     shownState = String([holding, publicAmount]);
   });
-  const replaced = wallet.hasNewKey && notice("good", "Your view key is replaced.");
-  setChildren(root, title, replaced, errorText, balance, forms, wallet.isVersion2 && sponsorForm(), history);
+  const news = wallet.news && notice("good", wallet.news);
+  wallet.news = undefined;
+  setChildren(root, title, news, errorText, balance, forms, wallet.isVersion2 && sponsorForm(), history);
 }
 
 /** @type {(root: HTMLElement, session: Session, imported?: string) => Promise<void>} */
@@ -180,7 +181,8 @@ function replaceKey(root, wallet) {
     const notes = [
       "Your balance stays hidden. The old key still reads the past, but no later payment. A shop of yours needs the new key.",
     ];
-    const after = async () => unlocked.set(session, { ...wallet, secret, hasNewKey: true, prover: await openProver(secret) });
+    const news = "Your view key is replaced.";
+    const after = async () => unlocked.set(session, { ...wallet, secret, news, prover: await openProver(secret) });
     await reviewCalls(root, session, {
       ...PLAN_DEFAULTS,
       title: "Replace the view key",
@@ -273,6 +275,7 @@ function payForm(root, wallet, text) {
         ),
       ),
       before: () => checkInvoice(receiver),
+      after: async () => (wallet.news = `You have paid ${formatTokenExact(token, value)}.`),
     });
   };
   const fields = form("Review", submit, to.element, amount.element);

@@ -87,6 +87,7 @@ export async function readReceiver(text, contract, amount, sender) {
     const { kind, account, value } = await fetchJson("wallet/destination", { text });
     if (kind === "account" && !value) request = { contract, account, tag: "0x0", value: 0n };
   }
+  if (invoice && !request) throw new Error("The shop does not take this money for the invoice. Paste its link in Pay.");
   if (request?.contract !== contract) throw new Error("This request asks for other money, or for another chain.");
   await checkReceiver(request.account, sender);
   const value = request.value > 0n && amount.isEmpty() ? request.value : amount.read();

@@ -1,13 +1,15 @@
-// A request for money: a link and a QR code. The request is only in the link, so no server stores it.
+// A request for money: a link and a QR code. Only the link and the browser have it, and no server.
 
 import { activityItems, activityRow } from "./activity.mjs";
 import { sat } from "./amounts.mjs";
-import { card, copyable, form, h, heading, notice, setChildren, toSentence } from "./dom.mjs";
+import { card, copyable, form, h, heading, notice, secondaryButton, setChildren, toSentence } from "./dom.mjs";
 import { amountField, qrCode, textField } from "./fields.mjs";
 import { rpc, settings } from "./server.mjs";
 import { live } from "./state.mjs";
+import { loadLocal, saveLocal } from "./storage.mjs";
 
 const MAX_NOTE_LENGTH = 100;
+const MAX_SAVED = 10;
 /** The wei of a thousandth of a satoshi, the smallest amount that the page shows. */
 export const MARK_LIMIT = 10_000_000n;
 
@@ -30,12 +32,25 @@ export function request(root, session, query) {
     if (text.length > MAX_NOTE_LENGTH) throw new Error(`The note can have ${MAX_NOTE_LENGTH} characters.`);
     const newest = Number(await rpc("eth_blockNumber"));
     const terms = { account: session.account.toLowerCase(), value: String(value), note: text, since: String(newest) };
+    saveLocal(storageKey, [terms, ...savedRequests()].slice(0, MAX_SAVED));
     location.hash = `#request?${new URLSearchParams(terms)}`;
   };
+  const storageKey = `requests ${session.account.toLowerCase()}`;
+  /** @returns {Record<"account" | "value" | "note" | "since", string>[]} */
+  const savedRequests = () => loadLocal(storageKey) ?? [];
+  const earlier = savedRequests().map((terms) =>
+    activityRow({
+      link: `#request?${new URLSearchParams(terms)}`,
+      icon: "request",
+      title: terms.note || "Request",
+      figure: BigInt(terms.value) ? sat(BigInt(terms.value)) : "Any amount",
+    }),
+  );
   setChildren(
     root,
     heading("Request money", "Make a link and a QR code that anybody on this chain can pay."),
     card(form("Create the request", create, amount.element, note.element)),
+    earlier.length > 0 && card(h("h2", "", "Your latest requests"), ...earlier),
     card(live(() => [copyable(`Your account on the chain ${settings.chain_id}`, session.account)])),
   );
 }
@@ -59,7 +74,8 @@ async function show(root, session, value, text, startBlock) {
     // A payer who types the account by hand sends no mark.
     const others = "These payments have arrived since. Check whether one is for this request.";
     const status = h("p", "soft centre", received.length > 0 ? others : "Waiting for the payment…");
-    return [status, ...received.map(activityRow)];
+    const older = session.horizon > startBlock && secondaryButton("Look at older payments", () => session.readOlder());
+    return [older || status, ...received.map(activityRow)];
   };
   const share = () => navigator.share({ url: link }).catch(() => {});
   setChildren(
