@@ -55,6 +55,7 @@ pub(super) async fn show(context: OfficeContext, Path(id): Path<String>) -> Page
                 }
             }
             div {
+                p #outdated.notice.waits hidden { "The invoice has changed. " a href={ "/office/invoices/" (record.id) } { "Show what you can do now" } }
                 @for payment in uncertain_payments.iter().filter(|it| it.outcome.is_none()) { (super::uncertain::panel(&context, payment)) }
                 (decision(&context, &record, &order))
                 @if order.actions.refund {

@@ -64,7 +64,7 @@ pub(super) async fn list(context: OfficeContext) -> PageResult {
         }
         @match &found {
             Err(error) => (problem(error)),
-            Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of orders, e-mail addresses, amounts and identifiers." } }
+            Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of orders, e-mail addresses, amounts and identifiers. It reads a description only if the back office has made the invoice." } }
             Ok(records) => {
                 section.panel { (table(context.shop(), &records[..records.len().min(PER_PAGE)])?) }
                 (pager(&context, skip, records.len() > PER_PAGE))

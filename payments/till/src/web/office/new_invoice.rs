@@ -9,7 +9,7 @@ use super::{
     layout::{copyable, input},
     links::{MAX_DESCRIPTION, MAX_ORDER},
 };
-use crate::NewInvoice;
+use crate::{NewInvoice, options::InvoiceOptions};
 
 pub(super) fn form(context: &OfficeContext) -> Markup {
     let price_label = format!("Price in {}", context.shop().config().currency.code());
@@ -43,7 +43,11 @@ pub(super) async fn create(context: OfficeContext) -> PageResult {
         }
     }
     let once = Some(context.idempotency_key());
-    let record = shop.create(NewInvoice { metadata, once, ..NewInvoice::new(price) }).await?;
+    let description = Some(context.field("description")).filter(|text| !text.is_empty());
+    let search_terms = description.map(str::to_owned).into_iter().collect();
+    let options = InvoiceOptions { search_terms, ..InvoiceOptions::default() };
+    let record =
+        shop.create(NewInvoice { metadata, once, options, ..NewInvoice::new(price) }).await?;
     context.record("invoice made", json!({ "invoice": record.id, "price": price })).await?;
     let notice = html! { "The invoice is made. Give its link to the payer." (copyable("the link", &shop.link(record.id))) };
     context.redirect_with_notice(&format!("/office/invoices/{}", record.id), notice)

@@ -97,10 +97,11 @@ pub(super) async fn sell(context: OfficeContext) -> PageResult {
     let price = cart.total().map_err(OfficeError::invalid)?;
     let mut metadata = cart.metadata();
     metadata.insert("soldBy".to_owned(), json!(context.session.user.name));
+    let description = metadata.get("itemDesc").and_then(|text| text.as_str()).map(str::to_owned);
+    let search_terms = [SEARCH_TERM.to_owned()].into_iter().chain(description).collect();
     let new =
         NewInvoice { metadata, once: Some(context.idempotency_key()), ..NewInvoice::new(price) };
     let next_sale = Some(format!("{}{PATH}", context.origin));
-    let search_terms = vec![SEARCH_TERM.to_owned()];
     let options = InvoiceOptions { next_sale, search_terms, ..InvoiceOptions::default() };
     let record = match shop.create(NewInvoice { options, ..new }).await {
         // The error itself advises a price in satoshis, which the keypad does not take.

@@ -9,6 +9,13 @@ const showCopyButtons = () => {
 };
 showCopyButtons();
 document.addEventListener("live:replaced", showCopyButtons);
+// The forms beside a live region stay as they were loaded.
+document.addEventListener("live:replaced", () => document.getElementById("outdated")?.removeAttribute("hidden"));
+
+document.querySelector(".other input")?.addEventListener("input", () => {
+  const choice = document.querySelector("input[name=wish][value=other]");
+  if (choice instanceof HTMLInputElement) choice.checked = true;
+});
 
 document.addEventListener("click", async ({ target }) => {
   const button = target instanceof Element ? target.closest("[data-copy]") : null;

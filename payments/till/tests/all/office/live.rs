@@ -126,6 +126,8 @@ async fn a_cashier_at_the_keypad_and_an_owner_see_a_payment_arrive() {
     browser.wait_for("New");
     world.settle(second).await;
     browser.wait_for("Received");
+    browser.click("Show what you can do now");
+    assert!(!browser.wait_for("Make the refund").contains("The invoice has changed"));
     let terms = json!({ "refundVariant": "Custom", "customAmount": 30, "customCurrency": "EUR" });
     rate.store(64_000, Ordering::Relaxed);
     world.skip(600);

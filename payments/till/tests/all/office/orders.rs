@@ -221,7 +221,7 @@ async fn the_list_makes_invoices_and_keeps_the_order_of_one_second() {
         let fields = [("price", "12,50"), ("order", &order.to_string()), ("description", "Tea")];
         owner.submit(list, &fields).shows("Give its link to the payer").shows("12.50 EUR");
     }
-    let page = owner.get(list);
+    let page = owner.get(&format!("{list}?q=tea"));
     let shown = page.html.split("<bdi>").skip(1).map(|it| it.split('<').next().unwrap().to_owned());
     assert_eq!(Vec::from_iter(shown), Vec::from_iter((0..20).rev().map(|it| it.to_string())));
 }
