@@ -182,6 +182,8 @@ pub struct RpcLimits {
     pub max_batch: u32,
     /// Maximum gas of a call.
     pub gascap: u64,
+    /// The same since Amsterdam, where the largest contract costs over 100 million gas.
+    pub amsterdam_gascap: u64,
     /// Time limit for the execution of a call, in seconds.
     pub evm_timeout: u64,
     /// Time limit for a whole call, in seconds. A batch has four times as long.
@@ -271,6 +273,7 @@ impl Default for RpcLimits {
             max_filters: 10_000,
             max_batch: 1_000,
             gascap: 50_000_000,
+            amsterdam_gascap: 150_000_000,
             evm_timeout: 5,
             timeout: 30,
             threads: 0,

@@ -17,6 +17,8 @@ use crate::PoolError;
 
 /// The highest length of a transaction without its blobs, in bytes. Geth and Reth have the same.
 pub const MAX_TRANSACTION_LEN: usize = 128 << 10;
+/// The same since Amsterdam, where init code alone may have 128 KiB (EIP-7954).
+const MAX_AMSTERDAM_TRANSACTION_LEN: usize = MAX_TRANSACTION_LEN + 4096;
 /// The same on a development chain: a block has room for one such transaction.
 const MAX_DEV_TRANSACTION_LEN: usize = MAX_BLOCK_RLP_LEN - 4096;
 /// The lowest gas limit of a deposit. The portal on L1 takes no lower one.
@@ -102,7 +104,13 @@ impl Rules {
 
     /// The highest length of a transaction without its blobs, in bytes.
     pub(super) fn max_len_without_blobs(&self) -> usize {
-        if self.is_for_development() { MAX_DEV_TRANSACTION_LEN } else { MAX_TRANSACTION_LEN }
+        if self.is_for_development() {
+            MAX_DEV_TRANSACTION_LEN
+        } else if self.spec.is_amsterdam_active_at_timestamp(self.timestamp) {
+            MAX_AMSTERDAM_TRANSACTION_LEN
+        } else {
+            MAX_TRANSACTION_LEN
+        }
     }
 
     /// The highest length of a transaction with `type_byte`, in bytes.

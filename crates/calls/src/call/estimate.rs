@@ -99,12 +99,18 @@ struct Search<'d> {
 impl Search<'_> {
     fn run(mut self, gas_cap: u64) -> Result<GasEstimate, CallError<SourceError>> {
         let mut high = self.highest()?.min(gas_cap);
-        if self.is_payment()? && self.succeeds_with(PAYMENT).is_ok_and(|succeeds| succeeds) {
+        let is_payment = self.is_payment()?;
+        // Since Amsterdam, the gas of payments varies.
+        let has_fixed_gas = is_payment && !self.caller.spec().is_enabled_in(SpecId::AMSTERDAM);
+        if has_fixed_gas && self.succeeds_with(PAYMENT).is_ok_and(|succeeds| succeeds) {
             return Ok(GasEstimate::Enough(PAYMENT));
         }
         let first = self.execute_with_all(high)?;
         if !first.is_success() {
             return Ok(GasEstimate::Fails(first.end));
+        }
+        if is_payment && self.succeeds_with(first.max_gas_used)? {
+            return Ok(GasEstimate::Enough(first.max_gas_used));
         }
         // The gas used can be less than the gas needed: some is refunded, and some is only held
         // ready for callees.

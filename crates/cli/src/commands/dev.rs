@@ -82,12 +82,6 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
-    /// Makes `gas` the default gas limit, if the options name Amsterdam.
-    pub(super) fn with_gas_limit_of_amsterdam(mut self, gas: u64) -> Self {
-        self.chain.default_gas_limit_of_amsterdam(gas);
-        self
-    }
-
     fn rpc(&self, genesis: &Genesis) -> RpcConfig {
         let usual = RpcLimits::default();
         let limits = RpcLimits {

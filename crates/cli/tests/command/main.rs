@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failing helper fails its test")]
 
+mod amsterdam_limits;
 mod analyze;
 mod audit;
 mod backup;

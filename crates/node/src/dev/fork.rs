@@ -65,6 +65,8 @@ pub struct ForkOptions {
     pub cache: Option<ForkCache>,
     /// Whether the node must prove all values against the state root of the block.
     pub verify: bool,
+    /// Whether requests name the block by its number, and never by its hash.
+    pub by_number: bool,
 }
 
 /// Leaves out the URL, which may contain an API key.
@@ -149,7 +151,7 @@ impl RemoteState {
         options: ForkOptions,
         chain_id: Option<u64>,
     ) -> Result<(ForkPoint, Self), ForkError> {
-        let ForkOptions { url, block, accounts, cache, verify } = options;
+        let ForkOptions { url, block, accounts, cache, verify, by_number } = options;
         let load = |number| cache.as_ref().and_then(|cache| cache.load(number, verify));
         let is_complete = |start: &ForkBlock| {
             (start.is_final || chain_id.is_some())
@@ -195,7 +197,7 @@ impl RemoteState {
             last_keys_prefetched: Once::new(),
             refused_traces: AtomicU32::new(0),
             supports_overrides: AtomicBool::new(true),
-            supports_block_hash: AtomicBool::new(true),
+            supports_block_hash: AtomicBool::new(!by_number),
         };
         if verify {
             let mut keys = state.last_keys.clone();

@@ -38,6 +38,8 @@ pub struct Head {
     pub base_fee_per_gas: Option<U256>,
     #[serde(default, deserialize_with = "if_readable")]
     pub mix_hash: Option<B256>,
+    #[serde(default, deserialize_with = "if_readable")]
+    pub block_access_list_hash: Option<B256>,
     transactions: Vec<B256>,
 }
 

@@ -16,6 +16,8 @@ use super::{
 
 const CHAIN_ID: u64 = 31_337;
 const GAS_LIMIT: u64 = 30_000_000;
+/// Under Amsterdam, the largest contract costs over 100 million gas.
+const AMSTERDAM_GAS_LIMIT: u64 = 200_000_000;
 /// In wei.
 const BASE_FEE: u64 = 1_000_000_000;
 
@@ -45,7 +47,7 @@ pub(super) struct ChainArgs {
     /// Base fee of the first block, in wei [default: 1000000000].
     #[arg(long, visible_alias = "block-base-fee-per-gas", value_name = "WEI")]
     base_fee: Option<u64>,
-    /// Gas limit of blocks [default: 30000000].
+    /// Gas limit of blocks [default: 30000000; under Amsterdam, unless as anvil, 200000000].
     #[arg(long, alias = "block-gas-limit", value_name = "GAS", value_parser = clap::value_parser!(u64).range(5_000..))]
     gas_limit: Option<u64>,
     /// Allow any amount of gas in a block.
@@ -72,14 +74,6 @@ pub(super) struct ChainArgs {
 }
 
 impl ChainArgs {
-    /// Makes `gas` the default gas limit, if the options name Amsterdam.
-    pub(super) fn default_gas_limit_of_amsterdam(&mut self, gas: u64) {
-        let named = self.network.forks(self.hardfork).ok().and_then(|it| it.given);
-        if named >= Some(Hardfork::Amsterdam) && !self.disable_block_gas_limit {
-            self.gas_limit.get_or_insert(gas);
-        }
-    }
-
     /// The first block of a new chain. An option takes precedence over the file of `--init`.
     pub(super) fn genesis(&self, wallet: &Wallet, follows_anvil: bool) -> anyhow::Result<Genesis> {
         let init = self.init.as_deref().map(Init::read).transpose()?;
@@ -97,8 +91,10 @@ impl ChainArgs {
             base_fee: self.base_fee.or(init.and_then(|it| it.base_fee)),
             number: init.and_then(|it| it.number),
         };
-        let gas_limit = given.gas_limit.unwrap_or(GAS_LIMIT);
-        let unused_limit = init.and_then(|it| it.gas_limit).filter(|it| *it != GAS_LIMIT);
+        let pays_for_state = forks.given >= Some(Hardfork::Amsterdam) && !follows_anvil;
+        let usual_limit = if pays_for_state { AMSTERDAM_GAS_LIMIT } else { GAS_LIMIT };
+        let gas_limit = given.gas_limit.unwrap_or(usual_limit);
+        let unused_limit = init.and_then(|it| it.gas_limit).filter(|it| *it != usual_limit);
         let note = unused_limit.filter(|_| given.gas_limit.is_none()).map(|limit| {
             format!("The gas limit in the file of --init does not apply. Add --gas-limit {limit} for it.")
         });

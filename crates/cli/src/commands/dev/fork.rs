@@ -48,6 +48,12 @@ pub(super) struct ForkArgs {
     /// Let the other node prove all values against the state root of the block (`eth_getProof`).
     #[arg(long, requires = "fork_url")]
     fork_verify: bool,
+    /// Fork a chain with other gas or limits, such as Monad, Sei, MegaETH or ZKsync, under those of Ethereum.
+    #[arg(long)]
+    fork_ethereum_gas: bool,
+    /// Name the fork's block by its number in requests to the other node, and never by its hash.
+    #[arg(long, requires = "fork_url")]
+    fork_state_by_number: bool,
     /// Do not cache values of the other chain on disk.
     #[arg(long, requires = "fork_url")]
     no_storage_caching: bool,
@@ -119,7 +125,9 @@ impl ForkArgs {
             nodes,
             chain_id: self.fork_chain_id,
             verify: self.fork_verify,
+            by_number: self.fork_state_by_number,
             uses_cache: !self.no_storage_caching,
+            accepts_ethereum_gas: self.fork_ethereum_gas,
         };
         let first_url = reading.nodes.first().map(|node| node.url.clone());
         genesis.fork_url.clone_from(&first_url);

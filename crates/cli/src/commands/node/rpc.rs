@@ -149,9 +149,9 @@ struct LimitArgs {
     /// Maximum number of calls in a batch.
     #[arg(long = "rpc.max-batch", value_name = "N", default_value_t = RpcLimits::default().max_batch, value_parser = clap::value_parser!(u32).range(1..))]
     max_batch: u32,
-    /// Maximum gas of a call.
-    #[arg(long = "rpc.gascap", value_name = "GAS", default_value_t = RpcLimits::default().gascap, value_parser = clap::value_parser!(u64).range(1..))]
-    gascap: u64,
+    /// Maximum gas of a call [default: 50000000; since Amsterdam, 150000000].
+    #[arg(long = "rpc.gascap", value_name = "GAS", value_parser = clap::value_parser!(u64).range(1..))]
+    gascap: Option<u64>,
     /// Maximum time to execute a call, in seconds.
     #[arg(long = "rpc.evm-timeout", value_name = "S", default_value_t = RpcLimits::default().evm_timeout, value_parser = clap::value_parser!(u64).range(1..))]
     evm_timeout: u64,
@@ -238,7 +238,8 @@ impl RpcArgs {
                     .unwrap_or(RpcLimits::default().log_query_limit),
                 max_filters: limits.max_filters,
                 max_batch: limits.max_batch,
-                gascap: limits.gascap,
+                gascap: limits.gascap.unwrap_or(RpcLimits::default().gascap),
+                amsterdam_gascap: limits.gascap.unwrap_or(RpcLimits::default().amsterdam_gascap),
                 evm_timeout: limits.evm_timeout,
                 timeout: limits.timeout,
                 threads: limits.rpc_threads,

@@ -1,7 +1,9 @@
 //! Adds the missing values to a transaction, as wallets do.
 
+use std::sync::Arc;
+
 use alloy_consensus::TypedTransaction;
-use alloy_eips::BlockId;
+use alloy_eips::{BlockId, eip7825::MAX_TX_GAS_LIMIT_OSAKA};
 use alloy_primitives::{Address, TxKind, U256};
 use alloy_rpc_types_eth::TransactionRequest;
 use warpline_chain::EthereumHardforks as _;
@@ -56,10 +58,17 @@ pub(super) fn fill(
     Ok(request)
 }
 
-/// Returns the gas limit of the next block, or less if the sender cannot pay so much. A node that
-/// imitates anvil never lowers the limit, so its mempool refuses the transaction of such a sender.
+/// Returns the highest gas limit that the next block takes, or less if the sender cannot pay so much. A node that
+/// imitates anvil never lowers it for that, so its mempool refuses the transaction of such a sender.
 fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
     let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
+    let rules = Arc::clone(call.context().rules().rules_at_genesis());
+    let time = call.view().head().header.timestamp;
+    // Since Amsterdam, the cap leaves out the gas for new state.
+    let has_cap = rules.dev_rules().is_some_and(|dev| dev.caps_transaction_gas)
+        && rules.is_osaka_active_at_timestamp(time)
+        && !rules.is_amsterdam_active_at_timestamp(time);
+    let limit = if has_cap { limit.min(MAX_TX_GAS_LIMIT_OSAKA) } else { limit };
     if call.node.follows_anvil() {
         return Ok(limit);
     }

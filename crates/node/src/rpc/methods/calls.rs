@@ -54,7 +54,10 @@ pub(crate) fn options<'c>(
 pub(super) fn gas_cap(call: &Call) -> u64 {
     let of_block =
         call.node.dev_sequencer().map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
-    call.limits().gascap.max(of_block.unwrap_or_default())
+    let limits = call.limits();
+    let is_amsterdam = call.view().head().header.slot_number.is_some();
+    let cap = if is_amsterdam { limits.amsterdam_gascap } else { limits.gascap };
+    cap.max(of_block.unwrap_or_default())
 }
 
 pub(crate) fn style(call: &Call) -> CallStyle {

@@ -51,6 +51,8 @@ pub(super) enum Scope {
 pub(super) struct LogFilter {
     pub(super) scope: Scope,
     pub(super) query: LogQuery,
+    /// The number of topics that the request lists. As in geth, a log needs that many, even if the last ones are `null`.
+    positions: usize,
     /// The length of the longest list in the request.
     alternatives: usize,
 }
@@ -102,6 +104,7 @@ impl Argument for LogFilter {
                 max: query.topics.len(),
             });
         }
+        let position_count = positions.len();
         for (topics, position) in query.topics.iter_mut().zip(positions) {
             let listed = position.map(OneOrMany::into_vec).unwrap_or_default();
             alternatives = alternatives.max(listed.len());
@@ -115,11 +118,16 @@ impl Argument for LogFilter {
             (None, from, to) => Scope::Range(from, to),
             (Some(_), ..) => return Err(ArgumentError::HashAndRange),
         };
-        Ok(Self { scope, query, alternatives })
+        Ok(Self { scope, query, positions: position_count, alternatives })
     }
 
     fn default_value() -> Option<Self> {
-        Some(Self { scope: Scope::Range(None, None), query: LogQuery::default(), alternatives: 0 })
+        Some(Self {
+            scope: Scope::Range(None, None),
+            query: LogQuery::default(),
+            positions: 0,
+            alternatives: 0,
+        })
     }
 }
 
@@ -145,6 +153,7 @@ impl LogFilter {
         let LogQuery { addresses, topics } = &self.query;
         let has_address = addresses.is_empty() || addresses.binary_search(&log.address).is_ok();
         has_address
+            && log.topics().len() >= self.positions
             && topics.iter().enumerate().all(|(position, allowed)| {
                 let is_allowed = |topic| allowed.binary_search(topic).is_ok();
                 allowed.is_empty() || log.topics().get(position).is_some_and(is_allowed)
@@ -431,9 +440,8 @@ pub(super) fn before_fork(
         return Ok(Vec::new());
     }
     let LogQuery { addresses, topics } = &filter.query;
-    let positions = topics.iter().rposition(|it| !it.is_empty()).map_or(0, |last| last + 1);
     let topics: Vec<_> =
-        topics[..positions].iter().map(|it| (!it.is_empty()).then_some(it)).collect();
+        topics[..filter.positions].iter().map(|it| (!it.is_empty()).then_some(it)).collect();
     let (from, to) = (BlockNumberOrTag::Number(from), BlockNumberOrTag::Number(to));
     let params = serde_json::json!([{ "fromBlock": from, "toBlock": to, "address": addresses, "topics": topics }]);
     serde_json::from_value(fork.state().forward("eth_getLogs", params)?)
@@ -499,6 +507,9 @@ mod tests {
             (format!("null,{}", topic(2)), true),
             (format!("[{},{}]", topic(3), topic(1)), true),
             (format!("null,null,{}", topic(1)), false),
+            (format!("{},null", topic(1)), true),
+            (format!("{},null,null", topic(1)), false),
+            ("[],[],[]".to_owned(), false),
         ] {
             let filter = filter(&format!(r#"{{"topics":[{topics}]}}"#));
             assert_eq!(filter.matches(&log), is_match, "{topics}");

@@ -100,6 +100,9 @@ fn rules_need_no_state() {
     }
     let old = TxLegacy { gas_limit: 60_000, to: TxKind::Create, ..TxLegacy::default() };
     decode(&raw(old), &rules(Osaka)).unwrap();
+    let amsterdam = EthereumHardfork::Amsterdam;
+    decode(&raw(create(128 << 10)), &rules(amsterdam)).unwrap();
+    assert_refused(amsterdam, &raw(create((128 << 10) + 1)), "max initcode size exceeded");
 }
 
 #[test]

@@ -38,6 +38,22 @@ pub(super) fn scheduled(chain_id: u64, header: &Header) -> Option<Hardfork> {
     of_ethereum(fork?).map(|fork| fork.min(Hardfork::Bpo2))
 }
 
+/// How the gas or the limits of a chain differ from Ethereum's, by its own documents.
+pub(super) fn difference(chain_id: u64) -> Option<&'static str> {
+    let chain = Chain::from_id(chain_id);
+    Some(match chain.named()? {
+        NamedChain::Monad | NamedChain::MonadTestnet => {
+            "Monad charges more for cold state, and takes contracts of 128 KB"
+        }
+        NamedChain::Sei | NamedChain::SeiTestnet => "Sei charges 72,000 gas for a new slot",
+        NamedChain::MegaEth | NamedChain::MegaEthTestnet => {
+            "MegaETH charges extra gas for new state"
+        }
+        _ if chain.is_elastic() => "a chain of ZKsync has its own gas and virtual machine",
+        _ => return None,
+    })
+}
+
 /// The fork of the OP Stack in a block of a known rollup.
 pub(super) fn rollup_fork(chain_id: u64, header: &Header) -> Option<OpFork> {
     Some(ChainSpec::by_id(chain_id).ok()?.op_stack()?.fork_at(header.timestamp))

@@ -49,7 +49,10 @@ pub(super) struct Reading {
     /// The id of their chain, if the user has named it.
     pub(super) chain_id: Option<u64>,
     pub(super) verify: bool,
+    pub(super) by_number: bool,
     pub(super) uses_cache: bool,
+    /// Whether the user accepts Ethereum's gas on a chain that has another one.
+    pub(super) accepts_ethereum_gas: bool,
 }
 
 /// Makes chains that continue others. Clones remember the same id and rules.
@@ -114,9 +117,17 @@ impl Forks {
             accounts: if own.follows_anvil { Vec::new() } else { own.accounts.clone() },
             cache: cache.map(|folder| ForkCache::new(folder, url)),
             verify: reading.verify,
+            by_number: reading.by_number,
         };
         let known_id = reading.chain_id.filter(|_| reading.node(url).is_some());
         let (point, state) = RemoteState::open(connection, options, known_id)?;
+        if let Some(difference) = rules::difference(point.chain_id) {
+            anyhow::ensure!(
+                reading.accepts_ethereum_gas,
+                "{difference}, but a fork has Ethereum's gas and limits. To accept that, add --fork-ethereum-gas"
+            );
+            notes.push(format!("This fork has Ethereum's gas and limits, although {difference}."));
+        }
         let chain_id = own.given.chain_id.or(self.0.kept().chain_id).unwrap_or(point.chain_id);
         // anvil takes a fork with an id of its own for another chain.
         let ruling_id = if own.follows_anvil { chain_id } else { point.chain_id };
