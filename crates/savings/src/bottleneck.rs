@@ -48,6 +48,9 @@ pub struct HotVariable {
     /// Whether Warpline repairs its conflicts, which then limit only other engines.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub repaired: bool,
+    /// The dependency or mock that a remedy would have to change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
 }
 
 /// A line of a source file.
@@ -149,7 +152,16 @@ impl HotVariable {
     pub fn new(name: String, (place, transactions): (Place, usize)) -> Self {
         let slot = if let Place::Slot(_, slot) = place { Some(slot.into()) } else { None };
         let address = place.account();
-        Self { name, address, slot, transactions, lines: Vec::new(), remedy: None, repaired: false }
+        Self {
+            name,
+            address,
+            slot,
+            transactions,
+            lines: Vec::new(),
+            remedy: None,
+            repaired: false,
+            owner: None,
+        }
     }
 
     /// The place, if the variable is a slot.

@@ -17,9 +17,11 @@ mod whole;
 
 use serde::Serialize;
 
-use crate::{BlockAnalysis, CorePrice, Market};
+use crate::{BlockAnalysis, CorePrice};
 
-pub use answer::{Answer, Answering, FeeAssumptions, Gain, Origin, Pace, Speedups, TimedBlock};
+pub use answer::{
+    Answer, Answering, FeeAssumptions, Gain, Origin, Pace, Speedups, TimedBlock, Validation,
+};
 pub use blocks::BlockRow;
 pub use causes::CauseRow;
 pub use csv::TableError;
@@ -42,10 +44,6 @@ pub struct Settings {
     pub machine: String,
     /// Price of computing.
     pub price: CorePrice,
-    /// The part of a block's import time that is execution, from 0 to 1.
-    pub execution_share: f64,
-    /// Assumptions about the demand for gas.
-    pub market: Market,
     /// Names of contracts, functions and slots.
     pub names: crate::Names,
     /// Numbers of the blocks that the user left out. The page names them.
@@ -77,8 +75,9 @@ pub struct Report {
 }
 
 impl Report {
-    /// Creates the report from analysed blocks.
-    pub fn new(analyses: &[BlockAnalysis<'_>], settings: &Settings) -> Self {
+    /// Creates the report from analysed blocks, and from the answer for the same blocks.
+    pub fn new(analyses: &[BlockAnalysis<'_>], settings: &Settings, answer: &Answer) -> Self {
+        let newest = analyses.iter().map(|block| block.record).max_by_key(|record| record.number);
         let totals = Totals::new(analyses, &settings.price);
         Self {
             schema: SCHEMA,
@@ -86,7 +85,7 @@ impl Report {
             machine: settings.machine.clone(),
             left_out: settings.left_out.clone(),
             conflicts: causes::rows(analyses, &settings.names),
-            fees: FeeReport::new(analyses, &totals, settings),
+            fees: FeeReport::new(answer, newest.map(|record| record.gas_limit)),
             focus: focus::of(analyses, &settings.names),
             blocks: analyses.iter().map(BlockRow::new).collect(),
             totals,

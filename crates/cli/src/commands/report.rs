@@ -459,7 +459,10 @@ impl Session {
             Err(error) => return self.fail(&subject.source, &error),
         };
         match observe(engine, subject.block, subject.state, InspectOptions::default()) {
-            Ok(keys) => self.explain(&record, &keys),
+            Ok(keys) => {
+                let has_access_list = subject.block.header.block_access_list_hash.is_some();
+                self.explain(&record, &keys, has_access_list);
+            }
             Err(error) => return self.fail(&subject.source, &error),
         }
         let sequential = ms(record.sequential.took);
@@ -488,7 +491,7 @@ impl Session {
     }
 
     /// Learns the names in a block, its first bottleneck, and its part of the answer.
-    fn explain(&mut self, record: &BlockRecord, keys: &[Observed]) {
+    fn explain(&mut self, record: &BlockRecord, keys: &[Observed], has_access_list: bool) {
         let dependencies =
             Dependencies::new(&record.traces, record.beneficiary, ConflictRule::Repairs);
         names::add(&mut self.names, &self.abis, &dependencies, &Observed::merged_keys(keys));
@@ -511,6 +514,7 @@ impl Session {
                 timeline,
                 calls: &record.calls,
                 gas: record.gas_used,
+                has_access_list,
                 weighted: 0.0,
                 measured,
             },
@@ -541,19 +545,18 @@ impl Session {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             machine: machine(),
             price: prices.price,
-            execution_share: assumptions.execution_share,
-            market: assumptions.market(),
             names: self.names,
             left_out: self.left_out,
         };
-        let report = Report::new(&analyses, &settings);
         let whole = (!self.whole.is_empty()).then(|| self.validator.sum(self.whole));
         let busy = is_busy(self.core_shares.iter().sum::<f64>() / self.core_shares.len() as f64);
         if busy {
             self.answering.use_processor_time(processor::sequential_time(&self.records));
         }
         let answer = self.answering.finish(assumptions, &settings.names);
+        let report = Report::new(&analyses, &settings, &answer);
         let mut verdict = vec![Styled(STRONG, answer.sentence()).to_string()];
+        verdict.extend(answer.validation_sentence().map(|line| Styled(STRONG, line).to_string()));
         verdict.extend(answer.repairs_sentence());
         verdict.extend(answer.whole_block_sentence());
         verdict.extend(answer.warning().map(|it| Styled(BAD, it).to_string()));

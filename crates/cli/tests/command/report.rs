@@ -78,8 +78,9 @@ fn only_the_whole_block_takes_a_measured_share_of_execution() {
         let is_busy = json["busy"] == true;
         let origin = &json["answer"]["whole_block"]["execution_share"]["origin"];
         assert_eq!(origin, if is_busy { if_busy } else { if_idle });
-        assert_eq!(json["fees"]["execution_share"], 0.6);
-        assert_eq!(json["answer"]["assumptions"]["execution_share"], 0.6);
+        let share = &json["answer"]["whole_block"]["execution_share"]["value"];
+        assert_eq!(json["fees"]["execution_share"], *share);
+        assert_eq!(json["answer"]["assumptions"]["execution_share"], *share);
         for text in [html, stdout(&assert)] {
             assert_eq!(text.contains("computed from processor times"), is_busy);
         }

@@ -66,6 +66,9 @@ pub struct Answer {
     /// The computed speed-up of an engine without repairs that knows each conflict in advance. `None` if the blocks do not
     /// show repairs, so that all figures lack them.
     pub speedup_without_repairs: Option<f64>,
+    /// `None` unless some block has an access list. The other figures are those of a block's builder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub validation: Option<Validation>,
     /// The speed-up without any conflict.
     pub limit: f64,
     /// The threads on which this run has measured the overhead. `None` if the built-in fit applies alone.
@@ -84,6 +87,16 @@ pub struct Answer {
     /// The contracts that the reader cannot change.
     #[serde(skip)]
     pub(super) third_parties: Vec<Address>,
+}
+
+/// The computed gain of a validator. An access list (EIP-7928) has the values that each transaction reads, so none waits.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Validation {
+    /// The number of blocks that have a list. The figures cover only these.
+    pub blocks: usize,
+    pub speedup: f64,
+    /// The in-order schedule in time, without overhead.
+    pub in_order: f64,
 }
 
 /// An average block with all its steps, of which only the execution gets faster.
@@ -133,6 +146,7 @@ pub struct TimedBlock<'a> {
     pub timeline: Timeline<'a>,
     pub calls: &'a [Call],
     pub gas: u64,
+    pub has_access_list: bool,
     /// The share of the time that comes from fitted weights, from 0 to 1.
     pub weighted: f64,
     /// The measured time on one thread, and on the threads of [`Answering::new`].
@@ -155,6 +169,9 @@ pub struct Answering {
     without_conflicts: Duration,
     /// Without conflicts and without overhead.
     ideal: Duration,
+    /// The blocks with access lists, without their conflicts.
+    listed: Forecast,
+    listed_blocks: usize,
     steps: StepTimes,
     is_busy: bool,
     measured: Option<[Duration; 2]>,
@@ -249,6 +266,10 @@ impl Answering {
         let free = forecast(&dependencies.without(|_, _| true), self.cores);
         self.without_conflicts += time.min(free.expected);
         self.ideal += free.in_order;
+        if block.has_access_list {
+            self.listed.add(&free);
+            self.listed_blocks += 1;
+        }
         Speedups::of(&own)
     }
 
@@ -274,14 +295,19 @@ impl Answering {
         });
         let speedup_of =
             |time: Duration| correction * ratio(ms(self.forecast.sequential), ms(time));
-        let (computed, speedup) =
-            (Speedups::of(&self.forecast), speedup_of(self.forecast.expected));
+        let computed = Speedups::of(&self.forecast);
         let is_measured = self.threads == Some(self.cores);
+        // The correction comes from fewer threads, and must not lift a forecast above the page's own limit.
+        let highest = computed.range.filter(|_| !is_measured).map_or(f64::MAX, |[_, high]| high);
+        let speedup = speedup_of(self.forecast.expected).min(highest);
         let range = computed
             .range
             .filter(|_| !is_measured)
-            .map(|[low, high]| [low * correction.min(1.0), high.max(speedup)]);
-        let fee_share = assumptions.fee_share(capacity(speedup, assumptions.execution_share));
+            .map(|[low, high]| [low * correction.min(1.0), high]);
+        let share = self.steps.share(assumptions.execution_share, assumptions.is_share_given);
+        let assumptions = FeeAssumptions { execution_share: share.value, ..assumptions };
+        let whole = capacity(speedup, share.value);
+        let fee_share = assumptions.fee_share(whole);
         let block_ms = |speedup: f64| total / speedup / self.blocks.max(1) as f64;
         let per_s = |count: f64, speedup: f64| count * speedup * ratio(1e3, total);
         let pace = |is_measured, speedup, fee_share: f64| Pace {
@@ -291,14 +317,12 @@ impl Answering {
             tx_per_s: per_s(self.transactions as f64, speedup),
             base_fee_gwei: assumptions.base_fee_gwei.map(|it| it * fee_share),
         };
-        let share = self.steps.share(assumptions.execution_share, assumptions.is_share_given);
-        let whole = capacity(speedup, share.value);
         let whole_block = WholeBlock {
             execution_share: share,
             before: pace(false, share.value, 1.0),
-            after: pace(false, share.value * whole, assumptions.fee_share(whole)),
+            after: pace(false, share.value * whole, fee_share),
             speedup: whole,
-            fee_share: assumptions.fee_share(whole),
+            fee_share,
         };
         let limit = speedup_of(self.without_conflicts);
         let ideal = ratio(ms(self.forecast.sequential), ms(self.ideal));
@@ -326,12 +350,20 @@ impl Answering {
             after: pace(is_measured, speedup, fee_share),
             speedups: Speedups { speedup, range, ..computed },
             speedup_without_repairs: self.without_repairs.map(speedup_of),
+            validation: (self.listed_blocks > 0).then(|| Validation {
+                blocks: self.listed_blocks,
+                speedup: ratio(ms(self.listed.sequential), ms(self.listed.foreseeing)),
+                in_order: ratio(ms(self.listed.sequential), ms(self.listed.in_order)),
+            }),
             limit,
             overhead_threads: self.threads,
             fee_share,
             assumptions,
             causes: causes.collect(),
-            by_cores: std::array::from_fn(|at| (CORES[at], speedup_of(self.by_cores[at]))),
+            by_cores: std::array::from_fn(|at| match CORES[at] {
+                cores if cores == self.cores => (cores, speedup),
+                cores => (cores, speedup_of(self.by_cores[at])),
+            }),
             lost: Losses::new(self.cores, ideal, limit, speedup),
             whole_block,
             is_busy: self.is_busy,

@@ -2,17 +2,19 @@
 
 use serde::Serialize;
 
-use super::{Answer, Settings, Totals};
-use crate::{BlockAnalysis, FeePoint, Market, capacity, worst_case_speedup};
+use super::Answer;
+use crate::{FeePoint, Market, capacity, worst_case_speedup};
 
 /// EIP-7825: the maximum gas of a transaction.
 const TRANSACTION_GAS_CAP: u64 = 1 << 24;
 /// Number of simulated blocks.
 const BLOCKS: usize = 120;
-/// Number of cores in the scenarios that are not measured.
-const CORES: usize = 8;
-/// The position of the scenario for the worst block.
-const WORST: usize = 1;
+const NO_CONDITIONS: &str = "No conditions. But in the worst block every transaction depends on the one before, and \
+    parallel execution gains nothing.";
+const ACCESS_LISTS: &str = "Block access lists (EIP-7928), so that no transaction waits for another, and a limit of \
+    16.8 million gas per transaction (EIP-7825).";
+const HAS_ACCESS_LISTS: &str = "The blocks have access lists (EIP-7928). A transaction must execute at most \
+    16.8 million gas (EIP-7825), and a builder can leave out what takes too long.";
 /// The condition for a gas target that relies on usual blocks.
 const PRICED_CONFLICTS: &str = "A fee for conflicts, so that a block full of conflicts costs as much as the time it takes. \
     Without such a fee, an attacker can fill blocks with transactions that all depend on each other.";
@@ -52,80 +54,37 @@ pub struct Scenario {
 }
 
 impl FeeReport {
-    pub(super) fn new(
-        analyses: &[BlockAnalysis<'_>],
-        totals: &Totals,
-        settings: &Settings,
-    ) -> Self {
-        let newest = analyses.iter().map(|block| block.record).max_by_key(|record| record.number);
-        let gas_limit = newest.map_or(30_000_000, |record| record.gas_limit);
-        let share = settings.execution_share;
-        let market = settings.market;
-        let scenario = |name: String, needs: &str, speedup: f64| {
-            Scenario::new((name, needs), speedup, capacity(speedup, share), &market)
-        };
-        let mut scenarios = vec![
-            Scenario::of_today(&market),
-            scenario(
-                format!("Worst block on {CORES} cores, with access lists and a gas cap"),
-                "Block access lists (EIP-7928), so that no transaction waits for another, and a limit of \
-                 16.8 million gas per transaction (EIP-7825).",
-                worst_case_speedup(gas_limit, TRANSACTION_GAS_CAP, CORES),
-            ),
-        ];
-        if let Some(measured) = totals.most_threads().filter(|measured| measured.speedup > 1.0) {
-            scenarios.push(scenario(
-                format!("Blocks like these, measured on {} threads", measured.threads),
-                PRICED_CONFLICTS,
-                measured.speedup,
-            ));
-        }
-        if let Some(simulated) = totals.on(CORES).filter(|row| row.simulated > 1.0) {
-            scenarios.push(scenario(
-                format!("Blocks like these, simulated on {CORES} cores"),
-                "The same fee for conflicts, and an engine without overhead. This is an upper limit.",
-                simulated.simulated,
-            ));
-        }
-        Self {
-            execution_share: share,
-            base_fee_gwei: market.base_fee / 1e9,
-            elasticity: market.elasticity,
-            gas_limit,
-            scenarios,
-        }
-    }
-
-    /// The scenarios with the speed-up and the share of execution of `answer`. The worst block comes
-    /// from `executed`, which an estimate lacks. Without it, the gas limit is 0.
-    pub(super) fn of_answer(answer: &Answer, executed: Option<&Self>) -> Self {
+    /// The scenarios with the speed-up and the share of execution of `answer`. An estimate has no `gas_limit`, and so no
+    /// scenario for the worst block.
+    pub(super) fn new(answer: &Answer, gas_limit: Option<u64>) -> Self {
         let market = answer.assumptions.market();
-        let share = answer.whole_block.execution_share.value;
-        let scenario = |name, needs, speedup: f64| {
+        let share = answer.assumptions.execution_share;
+        let cores = answer.cores;
+        let scenario = |name: String, needs, speedup: f64| {
             Scenario::new((name, needs), speedup, capacity(speedup.max(1.0), share), &market)
         };
-        let worst = executed.and_then(|it| it.scenarios.get(WORST));
-        let mut scenarios = vec![Scenario::of_today(&market)];
-        scenarios.extend(worst.map(|it| scenario(it.name.clone(), it.needs.as_str(), it.speedup)));
-        let name = format!("Blocks like these on {} cores", answer.cores);
+        let (any_block, worst_block, needs) = match answer.validation {
+            None => ("today's rules", "with access lists and a gas cap", ACCESS_LISTS),
+            Some(_) => ("for its builder", "for a validator under today's rules", HAS_ACCESS_LISTS),
+        };
+        let mut scenarios = vec![scenario(format!("Any block, {any_block}"), NO_CONDITIONS, 1.0)];
+        scenarios.extend(gas_limit.map(|gas_limit| {
+            let speedup = worst_case_speedup(gas_limit, TRANSACTION_GAS_CAP, cores);
+            scenario(format!("Worst block on {cores} cores, {worst_block}"), needs, speedup)
+        }));
+        let name = format!("Blocks like these on {cores} cores");
         scenarios.push(scenario(name, PRICED_CONFLICTS, answer.speedups.speedup));
         Self {
             execution_share: share,
             base_fee_gwei: market.base_fee / 1e9,
             elasticity: market.elasticity,
-            gas_limit: executed.map_or(0, |it| it.gas_limit),
+            gas_limit: gas_limit.unwrap_or_default(),
             scenarios,
         }
     }
 }
 
 impl Scenario {
-    fn of_today(market: &Market) -> Self {
-        let needs = "No conditions. But in the worst block every transaction depends on the one before, and \
-                     parallel execution gains nothing.";
-        Self::new(("Any block, today's rules".to_owned(), needs), 1.0, 1.0, market)
-    }
-
     fn new((name, needs): (String, &str), speedup: f64, capacity: f64, market: &Market) -> Self {
         let stable_fee = market.stable_fee(capacity);
         let gwei = |point: FeePoint| point.base_fee / 1e9;

@@ -16,7 +16,7 @@ const PER_WAIT: Duration = Duration::from_micros(4);
 const PER_TRANSACTION: Duration = Duration::from_nanos(430);
 /// The cost of waking the workers, and of collecting their results.
 const PER_BLOCK: Duration = Duration::from_micros(125);
-/// The range allows for this factor between two timings of the same block.
+/// The low end of the range allows for this factor between two timings of the same block.
 const TIMING_ERROR: f64 = 1.15;
 /// The same, if all times come from fitted weights.
 const WEIGHTS_ERROR: f64 = 1.6;
@@ -32,7 +32,7 @@ pub(crate) struct Forecast {
     pub(crate) foreseeing: Duration,
     /// If no transaction gains from reading a value late.
     pub(crate) longest: Duration,
-    /// If the engine has no overhead.
+    /// The in-order schedule, less the error of fitted weights.
     pub(crate) shortest: Duration,
 }
 
@@ -60,9 +60,8 @@ impl Forecast {
             foreseeing: sequential.min(in_order.mul_f64(SLOWDOWN) + of_any_policy),
             longest: sequential
                 .min((simulated.max(in_order).mul_f64(SLOWDOWN) + overhead).mul_f64(error)),
-            shortest: simulated
-                .min(in_order)
-                .div_f64(error)
+            shortest: in_order
+                .div_f64(1.0 + (WEIGHTS_ERROR - 1.0) * weighted)
                 .max(sequential.div_f64(calls.len().clamp(1, cores) as f64)),
         }
     }

@@ -13,7 +13,7 @@ mod whole;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{
-    Answer, FeeReport, Report, WholeBlocks,
+    Answer, Report, WholeBlocks,
     plots::{self, PlotError, css},
 };
 
@@ -35,7 +35,7 @@ impl Report {
             h1 { (TITLE) }
             (answer::section(answer, &html! {}))
             (bottlenecks::section(answer))
-            (sections::fees(&FeeReport::of_answer(answer, Some(&self.fees)))?)
+            (sections::fees(&self.fees)?)
             @if answer.is_busy {
                 details { summary { "The disturbed measurements. Draw no conclusion from them." } (details) }
             } @else {

@@ -46,6 +46,7 @@ fn answering(
         timeline: Timeline::new(&times, &dependencies),
         calls: &Vec::from_iter((0..64).map(call)),
         gas: 32_000_000,
+        has_access_list: false,
         weighted: 0.0,
         measured: on_two_threads.map(|it| [times.iter().sum(), it]),
     };
@@ -140,7 +141,10 @@ fn the_whole_block_and_its_fee_use_the_best_share_of_execution() {
         assert_eq!(figures(&answer, times), expected);
         let fees = ["/whole_block/speedup", "/whole_block/after/base_fee_gwei"];
         assert_eq!(figures(&answer, fees), [capacity, fee]);
-        assert_eq!(figures(&answer, ["/assumptions/execution_share", "/fee_share"]), [0.5, 0.75]);
+        assert_eq!(
+            figures(&answer, ["/assumptions/execution_share", "/fee_share"]),
+            figures(&answer, ["/whole_block/execution_share/value", "/whole_block/fee_share"])
+        );
         let page = answer.to_estimate_html(&[], &[]).unwrap();
         let (top, scenarios) = page.split_once(">Fees</h2>").unwrap();
         assert!(top.contains("verified nothing"));

@@ -9,7 +9,7 @@ use warpline_primitives::Transaction;
 use warpline_savings::{
     BlockAnalysis, BlockRecord, Call, CorePrice, HotVariable, Market, Measured, Names, Place,
     Sample, Timeline, Variant,
-    report::{Answering, FeeAssumptions, Report, Settings, TimedBlock},
+    report::{Answer, Answering, FeeAssumptions, Report, Settings, TimedBlock},
 };
 use warpline_workloads::{Size, Workload, generate};
 
@@ -60,8 +60,6 @@ fn settings() -> Settings {
         version: "0.0.0".to_owned(),
         machine: "a machine".to_owned(),
         price: CorePrice::new(0.036, "EUR").unwrap(),
-        execution_share: 0.5,
-        market: Market::default(),
         names: Names::default(),
         left_out: vec![7],
     }
@@ -69,38 +67,66 @@ fn settings() -> Settings {
 
 fn report(records: &[BlockRecord], settings: &Settings) -> Report {
     let analyses: Vec<_> = records.iter().map(BlockAnalysis::new).collect();
-    Report::new(&analyses, settings)
+    Report::new(&analyses, settings, &answer(records, settings, 8, false))
 }
 
 fn page(records: &[BlockRecord], settings: &Settings) -> String {
-    let mut answering = Answering::new(8, None);
+    report(records, settings).to_html(None, &answer(records, settings, 8, false)).unwrap()
+}
+
+fn answer(
+    records: &[BlockRecord],
+    settings: &Settings,
+    cores: usize,
+    has_access_list: bool,
+) -> Answer {
+    let mut answering = Answering::new(cores, None);
     for analysis in records.iter().map(BlockAnalysis::new) {
         let block = TimedBlock {
             timeline: Timeline::new(&analysis.times, &analysis.dependencies),
             calls: &analysis.record.calls,
             gas: analysis.record.gas_used,
+            has_access_list,
             weighted: 0.0,
             measured: None,
         };
-        answering.add(&block, |(place, transactions): (Place, usize)| HotVariable {
-            name: settings.names.place(place),
-            address: Address::ZERO,
-            slot: None,
-            transactions,
-            lines: Vec::new(),
-            remedy: None,
-            repaired: false,
-        });
+        answering
+            .add(&block, |hot: (Place, usize)| HotVariable::new(settings.names.place(hot.0), hot));
     }
     let assumptions = FeeAssumptions {
         base_fee_gwei: None,
-        execution_share: settings.execution_share,
+        execution_share: 0.5,
         is_share_given: true,
-        elasticity: settings.market.elasticity,
+        elasticity: Market::default().elasticity,
     };
-    report(records, settings)
-        .to_html(None, &answering.finish(assumptions, &settings.names))
-        .unwrap()
+    answering.finish(assumptions, &settings.names)
+}
+
+#[test]
+fn the_answer_stays_within_the_limits_and_decides_the_fees() {
+    for workload in ["swaps-hot", "payments-merchants", "swaps-independent"] {
+        let records = [record(workload.parse().unwrap(), 100)];
+        let Report { totals, fees, .. } = report(&records, &settings());
+        for cores in [8, 16, 128] {
+            let speedups = answer(&records, &settings(), cores, false).speedups;
+            let [low, high] = speedups.range.unwrap();
+            assert!((high - totals.on(cores).unwrap().in_order).abs() < 1e-3, "{workload}");
+            assert!(low <= speedups.speedup && high < totals.bound + 1e-3, "{workload}");
+        }
+        let speedup = answer(&records, &settings(), 8, false).speedups.speedup;
+        assert_eq!(fees.scenarios.last().unwrap().speedup, speedup);
+    }
+}
+
+#[test]
+fn a_validator_with_an_access_list_waits_for_nothing() {
+    let records = [record("swaps-hot".parse().unwrap(), 200)];
+    assert!(answer(&records, &settings(), 8, false).validation.is_none());
+    let listed = answer(&records, &settings(), 8, true);
+    assert!(listed.speedups.in_order < 1.5 && listed.validation.unwrap().in_order > 7.0);
+    let report = Report::new(&[BlockAnalysis::new(&records[0])], &settings(), &listed);
+    let page = report.to_html(None, &listed).unwrap();
+    assert!(page.contains("That holds for the builder") && !page.contains("Any block, today"));
 }
 
 /// Checks that the page needs no external resources, is well-formed, and explains every figure.

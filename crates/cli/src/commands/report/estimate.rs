@@ -123,6 +123,7 @@ impl Estimate {
             timeline: times.timeline(),
             calls: &calls,
             gas: row.gas,
+            has_access_list: block.head.block_access_list_hash.is_some(),
             weighted: times.weighted,
             measured: None,
         };
@@ -200,6 +201,7 @@ pub(super) fn run(
         files.write_all(answer.to_estimate_html(&notes, &all.speedups)?, &figures, Vec::new())?;
     let printer = Printer::new(true);
     printer.line(Styled(STRONG, answer.sentence()))?;
+    answer.validation_sentence().iter().try_for_each(|line| printer.line(Styled(STRONG, line)))?;
     answer.whole_block_sentence().iter().try_for_each(|it| printer.line(it))?;
     printer.line(format_args!("{TIMED_NOTE}\n{text}"))?;
     if missing > 0 {

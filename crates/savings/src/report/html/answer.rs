@@ -32,6 +32,17 @@ impl Answer {
         )
     }
 
+    /// The answer for validators, if the blocks have access lists.
+    pub fn validation_sentence(&self) -> Option<String> {
+        self.validation.map(|validation| {
+            format!(
+                "That holds for the builder. A validator has the access list, so no transaction waits: a speed-up of {:.1}× (computed for {}).",
+                validation.speedup,
+                count(validation.blocks, "block with a list", "blocks with lists"),
+            )
+        })
+    }
+
     /// The answer for an engine without repairs, if the blocks show them.
     pub fn repairs_sentence(&self) -> Option<String> {
         self.speedup_without_repairs.map(|speedup| {
@@ -80,6 +91,7 @@ fn rounded(value: f64) -> String {
 pub(super) fn section(answer: &Answer, caveat: &Markup) -> Markup {
     html! {
         p.lead { (answer.sentence()) }
+        @if let Some(sentence) = answer.validation_sentence() { p.lead { (sentence) } }
         @if let Some(warning) = answer.warning() { p.warning { (warning) } }
         @if let Some(sentence) = answer.whole_block_sentence() {
             (cores::figure(answer))
@@ -132,7 +144,7 @@ fn method(answer: &Answer) -> Markup {
                     Some(threads) => { "that this run has measured on " (threads) " threads." }
                     None => "that the engine has for mainnet blocks on two threads.",
                 }
-                " The high end of the range has no overhead."
+                " The high end of the range is the in-order schedule, which has no overhead."
             }
         }
         p.note {

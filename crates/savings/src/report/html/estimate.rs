@@ -19,7 +19,7 @@ impl Answer {
                 (answer::section(self, &caveat))
             }
             (bottlenecks::section(self))
-            (sections::fees(&FeeReport::of_answer(self, None))?)
+            (sections::fees(&FeeReport::new(self, None))?)
             (survey::speedups(&self.by_cores, None, &legend)?)
             @if blocks.len() > 1 { (survey::distribution(blocks, &count(self.cores, "core", "cores"))?) }
         }))

@@ -45,7 +45,7 @@ pub(super) fn headline(report: &Report) -> Markup {
                     "core time compared with sequential execution"))
             }
             @if let Some(cores) = cores {
-                (tile(&times(cores.simulated), &format!("possible on {} cores (simulated, without overhead)", cores.cores)))
+                (tile(&times(cores.in_order), &format!("possible on {} cores (in-order schedule, without overhead)", cores.cores)))
             }
             (tile(&times(totals.bound), &format!(
                 "upper limit on any number of cores, by the critical path ({} on average per block)",
