@@ -56,6 +56,10 @@ struct Contract {
     source_map: Option<SourceMap>,
     /// The functions that a test harness adds.
     test_functions: BTreeSet<Selector>,
+    /// The contract of the project that such a harness extends.
+    harnessed: Option<String>,
+    /// The harness's own name, once it has that of this contract.
+    harness: Option<String>,
     /// Whether only `build-info` has it, beside the artefacts of a later build.
     is_stale: bool,
 }
@@ -118,7 +122,7 @@ impl Abis {
     }
 
     fn add(&mut self, name: &str, json: &[u8], input: Option<&[u8]>) -> io::Result<()> {
-        for Artefact { name, abi, code, layout, source_map, test_functions } in
+        for Artefact { name, abi, code, layout, source_map, test_functions, harnessed } in
             artefact::read(name, json, input)?
         {
             let layout = layout.unwrap_or_else(|error| {
@@ -135,6 +139,8 @@ impl Abis {
                     layout,
                     source_map,
                     test_functions,
+                    harnessed,
+                    harness: None,
                     is_stale: false,
                 });
             }
@@ -150,11 +156,21 @@ impl Abis {
             Some(known) => {
                 known.source_map = new.source_map.or(known.source_map.take());
                 known.test_functions.extend(new.test_functions);
+                known.harnessed = new.harnessed.or(known.harnessed.take());
                 if !new.layout.is_empty() {
                     known.layout = new.layout;
                 }
             }
             None => self.contracts.push(new),
+        }
+    }
+
+    /// Gives each test harness the name of the contract that it extends.
+    pub fn name_harnesses_after_their_contracts(&mut self) {
+        for contract in &mut self.contracts {
+            if let Some(name) = contract.harnessed.take() {
+                contract.harness = Some(std::mem::replace(&mut contract.name, name));
+            }
         }
     }
 

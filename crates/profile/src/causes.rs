@@ -17,6 +17,7 @@ use warpline_savings::{
 use crate::{
     abi::{Abis, is_from_solc, is_own_file},
     prices::Price,
+    summary::Question,
     uses::{self, Observed},
 };
 
@@ -38,7 +39,7 @@ pub struct Causes<'a> {
 /// How some calls run in one block.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Figures {
-    /// Each changed slot counts as a conflict. Verdicts, remedies and baselines rest on this figure.
+    /// Under the chosen [rules](crate::Rules). Verdicts, remedies and baselines rest on this figure.
     pub speedup: Option<f64>,
     /// The same without the conflicts that Warpline repairs.
     pub speedup_with_repairs: Option<f64>,
@@ -72,6 +73,15 @@ impl Figures {
         self.speedup_with_repairs = Some(speedup(times, left));
         Bottleneck::mark_repaired(&mut self.bottlenecks, repaired);
     }
+
+    /// Withdraws the remedies for accepted conflicts, and prices the others.
+    pub(crate) fn advise(&mut self, question: &Question) {
+        for variable in self.bottlenecks.iter_mut().flat_map(|set| &mut set.variables) {
+            variable.remedy.take_if(|_| question.traffic.accepts(&variable.name));
+        }
+        Bottleneck::set_promises(&mut self.bottlenecks);
+        self.prices = Price::of(&self.bottlenecks, &question.rules);
+    }
 }
 
 impl<'a> Causes<'a> {
@@ -97,10 +107,14 @@ impl<'a> Causes<'a> {
         let mut bottlenecks = Bottleneck::series(&sets, timeline.total(), |hot| {
             let name = self.name(hot.0);
             // A pool's two tokens may have the same code.
-            match owners.entry(name.clone()).and_modify(|it| *it += 1).or_insert(1) {
-                1 => self.variable(name, hot),
-                number => self.variable(format!("{name} #{number}"), hot),
-            }
+            let mut variable =
+                match owners.entry(name.clone()).and_modify(|it| *it += 1).or_insert(1) {
+                    1 => self.variable(name, hot),
+                    number => self.variable(format!("{name} #{number}"), hot),
+                };
+            variable.owner = self.foreign_owner(hot.0, variable.remedy);
+            variable.remedy.take_if(|_| variable.owner.is_some());
+            variable
         });
         let mut gone = BTreeSet::new();
         for (set, bottleneck) in sets.iter().zip(&mut bottlenecks) {
@@ -118,9 +132,18 @@ impl<'a> Causes<'a> {
             speedup_with_repairs: as_they_are,
             limit: speedup(times, &dependencies.without(|_, _| true)),
             gaps: unexplained.map(|it| self.gap(it.address)).collect(),
-            prices: Price::of(&bottlenecks),
             bottlenecks,
+            ..Figures::default()
         }
+    }
+
+    /// The dependency or mock whose code a remedy would change. For a token balance, that is its holder.
+    fn foreign_owner(&self, place: Place, remedy: Option<Remedy>) -> Option<String> {
+        let holder = self.transactions.iter().find_map(|call| call.holder_of(place));
+        let owner =
+            holder.filter(|_| remedy == Some(Remedy::Tokens)).unwrap_or_else(|| place.account());
+        let is_foreign = !self.abis.is_own(self.codes.get(&owner)?);
+        self.contract(owner).filter(|_| is_foreign).map(str::to_owned)
     }
 
     /// The speed-up without the places that are `gone`. Their first write no longer makes one call longer than the others.
@@ -231,7 +254,10 @@ impl<'a> Causes<'a> {
                 self.abis.source_map(code).map(|it| it.stack(code, jumps, pc)).unwrap_or_default()
             });
             let found: Vec<_> = frames.collect();
-            let own = found.iter().flatten().find(|it| is_own_file(&it.file));
+            let is_own = |line: &&SourceLine| is_own_file(&line.file);
+            // If another contract writes, the function's own line matters, and not that of a helper such as `safeTransfer`.
+            let calling = || found.iter().skip(1).find_map(|frame| frame.iter().rfind(is_own));
+            let own = found.first().and_then(|frame| frame.iter().find(is_own)).or_else(calling);
             for line in found.first().and_then(|it| it.first()).into_iter().chain(own) {
                 if !lines.contains(line) {
                     lines.push(line.clone());
@@ -252,7 +278,8 @@ impl<'a> Causes<'a> {
         }
         let uses =
             Vec::from_iter(all().filter_map(|it| Some((it.uses.get(&place)?, it.change(place)))));
-        Some(uses::remedy(place, &uses, all().any(|it| it.is_token_balance(place))))
+        let is_token_balance = all().any(|call| call.holder_of(place).is_some());
+        (!uses.is_empty()).then(|| uses::remedy(place, &uses, is_token_balance))
     }
 }
 

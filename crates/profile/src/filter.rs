@@ -2,19 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::traffic::UnknownName;
+
 /// Contracts or functions, such as `Vault`, `deposit` or `Vault.deposit`.
 #[derive(Debug, Default)]
 pub struct Filter {
     /// All count if this is empty.
     pub only: Vec<String>,
     pub skip: Vec<String>,
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("no transaction calls `{wanted}`: choose from {}", known.join(", "))]
-pub struct UnknownName {
-    wanted: String,
-    known: Vec<String>,
 }
 
 impl Filter {
@@ -30,10 +25,10 @@ impl Filter {
             .chain(&self.skip)
             .find(|it| !called.iter().any(|name| matches(name, &[it])))
         {
-            Some(wanted) => Err(UnknownName {
-                wanted: wanted.clone(),
-                known: called.iter().copied().cloned().collect(),
-            }),
+            Some(wanted) => Err(UnknownName::new(
+                format!("no transaction calls `{wanted}`"),
+                called.iter().copied(),
+            )),
             None => Ok(()),
         }
     }

@@ -15,20 +15,24 @@ mod forge;
 mod load;
 mod prices;
 mod recording;
+mod rules;
 mod sample;
 mod sandbox;
 mod summary;
+mod traffic;
 mod uses;
 mod verdicts;
 
 pub use self::{
     causes::{Causes, Figures, Gap, gas_times},
-    filter::{Filter, UnknownName},
+    filter::Filter,
     forge::{ForgeSettings, TestCounts, replay_tests},
     load::{Calls, Load, Loads, between_users},
     prices::Price,
     recording::{Executed, Recording, RecordingError},
-    summary::Summary,
+    rules::Rules,
+    summary::{Question, Summary},
+    traffic::{Callers, Calling, Traffic, UnknownName, plain_name},
     uses::{Observed, observe},
     verdicts::{Kind, Mix, Verdict, Verdicts},
 };

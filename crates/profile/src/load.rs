@@ -6,15 +6,16 @@ mod roles;
 use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, B256};
-use serde::{Serialize, Serializer, ser::SerializeStruct as _};
+use serde::Serialize;
 use warpline_savings::{CONFLICT_CORES, ConflictRule, Dependencies, Place};
 
 use self::{deployments::Entry, roles::Counted};
 use crate::{
     abi::Abis,
     causes::{Causes, Figures, gas_times},
-    filter::{Filter, matches},
+    filter::matches,
     recording::Executed,
+    summary::Question,
 };
 
 /// Each user sends these once, before the calls that matter.
@@ -35,20 +36,8 @@ pub struct Load {
     pub users: usize,
     pub functions: Vec<Calls>,
     /// They have no speed-up with fewer users than cores.
-    #[serde(flatten, serialize_with = "as_recorded")]
+    #[serde(flatten)]
     pub figures: Figures,
-}
-
-/// Recorded transactions run on Warpline, so their `speedup` has its repairs.
-fn as_recorded<S: Serializer>(figures: &Figures, serializer: S) -> Result<S::Ok, S::Error> {
-    let Figures { speedup, speedup_with_repairs, limit, bottlenecks, prices, gaps: _ } = figures;
-    let mut members = serializer.serialize_struct("Figures", 5)?;
-    members.serialize_field("speedup", speedup_with_repairs)?;
-    members.serialize_field("speedup_without_repairs", speedup)?;
-    members.serialize_field("limit", limit)?;
-    members.serialize_field("bottlenecks", bottlenecks)?;
-    members.serialize_field("prices", prices)?;
-    members.end()
 }
 
 /// All recorded transactions.
@@ -64,7 +53,8 @@ pub struct Loads {
 }
 
 impl Loads {
-    pub fn new(all: &[Executed], abis: &Abis, filter: &Filter) -> Self {
+    pub fn new(all: &[Executed], abis: &Abis, question: &Question) -> Self {
+        let filter = &question.filter;
         let names = names_of(all, abis);
         let calls = || {
             all.iter()
@@ -112,7 +102,7 @@ impl Loads {
         parts.sort_by_cached_key(|it| std::cmp::Reverse((users_of(it), it.len())));
         parts.truncate(parts.partition_point(|it| users_of(it) >= CONFLICT_CORES).max(1));
         let (mut deployments, mut seen) =
-            (Vec::from_iter(parts.iter().map(|it| Load::new(it, abis))), BTreeSet::new());
+            (Vec::from_iter(parts.iter().map(|it| Load::new(it, abis, question))), BTreeSet::new());
         let speedup = |it: &Load| it.figures.speedup.unwrap_or_default();
         deployments.sort_by(|one, other| speedup(one).total_cmp(&speedup(other)));
         deployments.retain(|it| {
@@ -131,15 +121,22 @@ impl Loads {
 }
 
 impl Load {
-    fn new(counted: &[Counted<'_>], abis: &Abis) -> Self {
+    fn new(counted: &[Counted<'_>], abis: &Abis, question: &Question) -> Self {
+        let rules = &question.rules;
         let calls = Vec::from_iter(counted.iter().map(|it| it.0.call));
-        let dependencies =
-            between(&calls, |at| counted[at].1.unwrap_or(calls[at].sender.into_word()));
+        let user_of = |at: usize| counted[at].1.unwrap_or(calls[at].sender.into_word());
+        let of_warpline = between(&calls, user_of, ConflictRule::Repairs);
+        let unrepaired = match rules.payments_commute {
+            true => of_warpline.without_repairs(),
+            false => between(&calls, user_of, ConflictRule::AccountReads),
+        };
         let causes = Causes::new(abis, calls.iter().map(|it| &it.observed));
         let users = users_of(counted);
         let times = gas_times(calls.iter().map(|call| &call.trace));
-        let mut figures = causes.figures(&times, &dependencies.without_repairs());
-        figures.add_repairs(&times, &dependencies, &dependencies.repaired_places());
+        let mut figures =
+            causes.figures(&times, if rules.has_repairs { &of_warpline } else { &unrepaired });
+        figures.add_repairs(&times, &of_warpline, &of_warpline.repaired_places());
+        figures.advise(question);
         if users < CONFLICT_CORES {
             figures.speedup = None;
             figures.speedup_with_repairs = None;
@@ -158,18 +155,22 @@ impl Load {
 /// The dependencies of `calls` that would remain if each had its own user. A sender's account causes none, and neither
 /// does a place for which each sender waits only behind itself.
 pub fn between_users(calls: &[&Executed]) -> Dependencies {
-    between(calls, |at| calls[at].sender.into_word()).without_repairs()
+    between(calls, |at| calls[at].sender.into_word(), ConflictRule::Repairs).without_repairs()
 }
 
-fn between(calls: &[&Executed], user_of: impl Fn(usize) -> B256) -> Dependencies {
+fn between(
+    calls: &[&Executed],
+    user_of: impl Fn(usize) -> B256,
+    rule: ConflictRule,
+) -> Dependencies {
     let traces: Vec<_> = calls.iter().map(|it| it.trace.clone()).collect();
     // No contract reads the balance of this address, so fees cause no conflict.
-    let all = Dependencies::new(&traces, Address::repeat_byte(0xfe), ConflictRule::Repairs);
+    let all = Dependencies::new(&traces, Address::repeat_byte(0xfe), rule);
     let mut is_shared = BTreeMap::<_, bool>::new();
     for (tx, need) in all.without_repairs().iter() {
         *is_shared.entry(need.place).or_default() |= user_of(tx) != user_of(need.on);
     }
-    for call in calls {
+    for call in calls.iter().filter(|_| rule != ConflictRule::AccountReads) {
         is_shared.extend(
             [Place::Account(call.sender), Place::Balance(call.sender)].map(|it| (it, false)),
         );

@@ -5,14 +5,12 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use warpline_savings::{Bottleneck, Remedy};
 
-/// A write to an empty slot costs 17,100 gas more than another. The rest computes the key.
-const NEW_SLOT: u64 = 19_000;
-/// A call of a cold contract, whose address is in a cold slot.
-const DETOUR: u64 = 10_000;
-/// 256 writes to empty slots.
-const SHARDS: u64 = 6_000_000;
-/// 256 clones, or 256 small contracts with an approval.
-const CONTRACTS: [u64; 2] = [10_000_000, 60_000_000];
+use crate::rules::Rules;
+
+/// The number of shards, accounts or factories in a remedy.
+const SHARDS: u64 = 256;
+/// The code that computes a key, and that passes arguments on.
+const OVERHEAD_GAS: u64 = 2_000;
 const STANDARDS: [(&str, &str); 7] = [
     ("allowance", "ERC-20"),
     ("balanceOf", "a token standard"),
@@ -23,7 +21,7 @@ const STANDARDS: [(&str, &str); 7] = [
     ("getPastTotalSupply", "ERC-5805"),
 ];
 
-/// The price of the remedy for one variable, under Ethereum's gas schedule before Amsterdam.
+/// The price of the remedy for one variable, under the chosen [`Rules`].
 #[derive(Clone, Debug, Serialize)]
 pub struct Price {
     pub variable: String,
@@ -41,19 +39,22 @@ pub struct Price {
 
 impl Price {
     /// The prices of the remedies that have a promise.
-    pub(crate) fn of(sets: &[Bottleneck]) -> Vec<Self> {
+    pub(crate) fn of(sets: &[Bottleneck], rules: &Rules) -> Vec<Self> {
         let variables = sets.iter().filter(|it| it.promise.is_some()).flat_map(|it| &it.variables);
-        variables.filter_map(|it| Some(Self::new(it.name.clone(), it.remedy?))).collect()
+        variables.filter_map(|it| Some(Self::new(it.name.clone(), it.remedy?, rules))).collect()
     }
 
-    fn new(variable: String, remedy: Remedy) -> Self {
+    fn new(variable: String, remedy: Remedy, rules: &Rules) -> Self {
+        let new_slot = rules.new_slot_gas + OVERHEAD_GAS;
+        let detour = rules.cold_call_gas + OVERHEAD_GAS;
+        let contracts = rules.contract_gas.map(|gas| SHARDS * gas);
         let (call_gas, setup_gas) = match remedy {
             Remedy::Counter | Remedy::Ranges | Remedy::Sum | Remedy::List | Remedy::Latest => {
-                (NEW_SLOT, [0; 2])
+                (new_slot, [0; 2])
             }
-            Remedy::Limit => (NEW_SLOT, [0, SHARDS]),
-            Remedy::Tokens => (NEW_SLOT + DETOUR, CONTRACTS),
-            Remedy::Factory => (DETOUR, CONTRACTS),
+            Remedy::Limit => (new_slot, [0, SHARDS * rules.new_slot_gas]),
+            Remedy::Tokens => (new_slot + detour, contracts),
+            Remedy::Factory => (detour, contracts),
             Remedy::Sender | Remedy::Balance | Remedy::Redesign => (0, [0; 2]),
         };
         let warning = match remedy {

@@ -4,6 +4,7 @@
 //! the call has left them, and the user's own as it has found them. So its signatures and proofs still hold.
 
 mod arguments;
+mod callbacks;
 mod crowd;
 mod keys;
 mod run;
@@ -25,6 +26,7 @@ use self::{
 pub(crate) use self::{
     crowd::{Crowd, USERS, link},
     run::Run,
+    sharing::Access,
 };
 use crate::{
     abi::Abis,
@@ -117,9 +119,14 @@ impl<'s> Sample<'s> {
         writes.is_empty() && (stores_same || outcome.result.logs().is_empty())
     }
 
-    /// Whether the call may depend on a signature or a proof.
-    pub(crate) fn may_prove(&self) -> bool {
-        self.original.origins.has_signer() || self.arguments.iter().any(|it| it.kind == Kind::Text)
+    /// The caller, and each argument by its name. The elements of an array have one name.
+    pub(crate) fn values(&self) -> BTreeMap<String, Vec<u8>> {
+        let mut values = BTreeMap::from([("caller".to_owned(), self.call.sender.to_vec())]);
+        for argument in &self.arguments {
+            let bytes = self.call.input.get(argument.bytes.clone()).unwrap_or_default();
+            values.entry(argument.name.clone()).or_default().extend(bytes);
+        }
+        values
     }
 
     /// Calls a view function after this call. Each address is the caller, and all other arguments are zero.
@@ -173,6 +180,16 @@ impl<'s> Sample<'s> {
         let call = Call { sender: STRANGER, ..self.call.clone() };
         Run::new(self.setting, &state, &call, Origins::default())
             .is_some_and(|it| it.failure().is_some())
+    }
+
+    /// Whether the call fails if these slots are empty.
+    fn fails_without(&self, slots: &[Place]) -> bool {
+        let mut state = Layer::on(self.state);
+        for place in slots {
+            let Place::Slot(address, slot) = *place else { continue };
+            state.slots.insert((address, slot), U256::ZERO);
+        }
+        self.run_on(&state).is_none()
     }
 
     /// Runs the copy. A run without the caller's flags, such as a fee exemption, counts instead if it writes more.

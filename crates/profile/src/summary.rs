@@ -7,15 +7,28 @@ use warpline_savings::CONFLICT_CORES;
 
 use crate::{
     causes::{Figures, Gap},
-    filter::{Filter, UnknownName},
+    filter::Filter,
     forge::TestCounts,
     load::{Calls, Load, Loads},
+    rules::Rules,
+    traffic::{Traffic, UnknownName, plain_name},
     verdicts::{Mix, Verdict, Verdicts},
 };
+
+/// What a profile judges, and under which assumptions.
+#[derive(Debug)]
+pub struct Question {
+    pub filter: Filter,
+    pub rules: Rules,
+    pub traffic: Traffic,
+}
 
 #[derive(Debug, Serialize)]
 pub struct Summary {
     schema: &'static str,
+    pub rules: Rules,
+    /// The speed-up of the mix that the team has stated.
+    pub traffic_speedup: Option<f64>,
     pub cores: usize,
     /// The figures of the slowest deployment, with the calls of all. Without a recorded transaction, the slowest function.
     #[serde(flatten)]
@@ -33,19 +46,20 @@ pub struct Summary {
 }
 
 impl Summary {
-    pub fn new(loads: Loads, verdicts: Verdicts<'_>, filter: &Filter) -> Result<Self, UnknownName> {
-        filter.check(&loads.called.union(&verdicts.called).collect())?;
+    pub fn new(loads: Loads, verdicts: Verdicts<'_>) -> Result<Self, UnknownName> {
+        let question = verdicts.question;
+        let called = &loads.called | &verdicts.called;
+        question.filter.check(&called.iter().collect())?;
+        if let Some(name) = question.traffic.functions.keys().find(|name| !called.contains(*name)) {
+            return Err(UnknownName::new(
+                format!("the traffic has `{name}`, which nothing calls"),
+                &called,
+            ));
+        }
         let foreign = verdicts.foreign.iter().map(|it| (*it).to_owned()).collect();
         let mut notes = BTreeSet::new();
         let Loads { deployments, mut functions, left_out, .. } = loads;
-        let (mut verdicts, mixes) = verdicts.finish(&mut notes);
-        for load in &deployments {
-            let [only] = &load.functions[..] else { continue };
-            verdicts
-                .iter_mut()
-                .filter(|it| it.name == only.name)
-                .for_each(|it| it.yield_to(&load.figures));
-        }
+        let (verdicts, mixes, traffic_speedup) = verdicts.finish(&mut notes);
         let judged = verdicts.iter().filter_map(|it| Some((it.figures.speedup?, it)));
         let (users, figures) = match (
             deployments.first(),
@@ -62,14 +76,14 @@ impl Summary {
             }
             (None, Some((_, slowest))) if left_out.is_empty() => {
                 functions.push(Calls { name: slowest.name.clone(), transactions: slowest.users });
-                // Nothing was recorded, so the headline is a verdict, and keeps the profile's rule.
-                let speedup_with_repairs = slowest.figures.speedup;
-                (slowest.users, Figures { speedup_with_repairs, ..slowest.figures.clone() })
+                (slowest.users, slowest.figures.clone())
             }
             (None, _) => (1, Figures { limit: 1.0, ..Figures::default() }),
         };
-        Ok(Self {
+        let summary = Self {
             schema: "warpline.profile.v1",
+            rules: question.rules,
+            traffic_speedup,
             cores: CONFLICT_CORES,
             headline: Load {
                 transactions: functions.iter().map(|it| it.transactions).sum(),
@@ -85,7 +99,34 @@ impl Summary {
             tests: None,
             withdrawals: notes.clone(),
             notes,
-        })
+        };
+        summary.check_names(question).map(|()| summary)
+    }
+
+    /// Fails if the traffic has a key or a variable that the calls lack.
+    fn check_names(&self, Question { traffic, filter, .. }: &Question) -> Result<(), UnknownName> {
+        for Verdict { name, proposal, .. } in &self.verdicts {
+            if let Some((calling, (_, keys))) = traffic.functions.get(name).zip(proposal.as_ref())
+                && let Some(key) = calling.shared.difference(keys).next()
+            {
+                return Err(UnknownName::new(
+                    format!("the traffic has `{key}`, which is no key of {name}"),
+                    keys,
+                ));
+            }
+        }
+        let hot =
+            self.figures().flat_map(|figures| &figures.bottlenecks).flat_map(|set| &set.variables);
+        let mut known = BTreeSet::from_iter(hot.map(|variable| plain_name(&variable.name)));
+        known.extend(self.verdicts.iter().flat_map(|verdict| verdict.conflicts.keys().cloned()));
+        let shows_all = filter.only.is_empty() && filter.skip.is_empty();
+        match traffic.accepted.iter().find(|name| shows_all && !known.contains(&plain_name(name))) {
+            Some(name) => Err(UnknownName::new(
+                format!("the traffic accepts `{name}`, which causes no conflict"),
+                &known,
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Why some hot variables have no names or lines.

@@ -79,11 +79,14 @@ impl Observed {
         self.keys.changes.get(&(address, slot)).copied()
     }
 
-    /// Whether the key of a token's slot is the sender or the receiver of a transfer.
-    pub(crate) fn is_token_balance(&self, place: Place) -> bool {
-        let Place::Slot(address, slot) = place else { return false };
-        let mut holders = self.holders.iter().filter(|it| it.0 == address && !it.1.is_zero());
-        holders.any(|(_, holder)| self.has_key(slot, holder.as_slice()))
+    /// The sender or the receiver of a transfer, if it is the key of this slot of the token.
+    pub(crate) fn holder_of(&self, place: Place) -> Option<Address> {
+        let Place::Slot(address, slot) = place else { return None };
+        let holders =
+            self.holders.iter().filter(|(token, _)| *token == address).map(|(_, holder)| *holder);
+        holders
+            .filter(|holder| !holder.is_zero())
+            .find(|holder| self.has_key(slot, holder.as_slice()))
     }
 
     /// Whether an address is that of a place, or a key of any mapping around it.

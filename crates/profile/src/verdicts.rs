@@ -21,9 +21,10 @@ pub use self::{
 use crate::{
     abi::Abis,
     causes::Causes,
-    filter::Filter,
     sample::{Crowd, Sample},
     sandbox::{Call, Setting, State},
+    summary::Question,
+    traffic::{Callers, Calling},
 };
 
 /// Upper bound on the executed calls of one function.
@@ -34,7 +35,7 @@ const MAX_SHAPES: usize = 24;
 #[derive(Debug)]
 pub struct Verdicts<'a> {
     abis: &'a Abis,
-    filter: &'a Filter,
+    pub(crate) question: &'a Question,
     functions: BTreeMap<String, Candidate>,
     /// All called functions, also those that get no verdict.
     pub(crate) called: BTreeSet<String>,
@@ -56,6 +57,10 @@ struct Candidate {
     calls: usize,
     is_test_code: bool,
     shapes: BTreeSet<u64>,
+    /// The caller and the arguments. `None` if two calls differ in it.
+    values: BTreeMap<String, Option<Vec<u8>>>,
+    /// The keys of all judged calls.
+    keys: BTreeSet<String>,
     best: Option<(Rank, Verdict, Footprint)>,
 }
 
@@ -65,10 +70,11 @@ enum Rank {
     /// Of the most ordinary calls, the slowest counts. A transfer to a test's one receiving contract is not ordinary.
     Load {
         is_rare: bool,
-        has_one_sender: bool,
+        has_callback: bool,
+        is_restricted: bool,
         shared_addresses: usize,
         speedup: f64,
-        has_keys: bool,
+        speedup_apart: Option<f64>,
         has_promise: bool,
         hot_variables: Reverse<usize>,
         limit: Reverse<f64>,
@@ -80,12 +86,12 @@ enum Rank {
 }
 
 impl<'a> Verdicts<'a> {
-    pub fn new(abis: &'a Abis, filter: &'a Filter) -> Self {
+    pub fn new(abis: &'a Abis, question: &'a Question) -> Self {
         let (functions, called, foreign, contracts, readers, joined, asked, settled) =
             Default::default();
         Self {
             abis,
-            filter,
+            question,
             functions,
             called,
             foreign,
@@ -115,7 +121,8 @@ impl<'a> Verdicts<'a> {
             && (setting.testers.is_empty() || self.abis.account(&codes).is_some());
         self.called.insert(name.clone());
         // The functions that the filter hides still decide which remedies fit the others.
-        let is_foreign = !is_own && (self.filter.only.is_empty() || !self.filter.admits(&name));
+        let filter = &self.question.filter;
+        let is_foreign = !is_own && (filter.only.is_empty() || !filter.admits(&name));
         self.foreign.extend(self.abis.account(&codes).filter(|_| is_foreign));
         let mut is_settled = is_foreign;
         if !is_settled {
@@ -133,9 +140,12 @@ impl<'a> Verdicts<'a> {
                 is_settled = true;
             } else {
                 sample.decode(function);
+                if sample.original.failure().is_none() {
+                    candidate.note(sample.values());
+                }
                 let own_writes = sample.own_writes();
                 self.judge(&name, sample, &mut candidate, &|| labels_of_twins(setting, state));
-                if candidate.best.as_ref().is_some_and(|it| it.1.is_for_users()) {
+                if candidate.best.as_ref().is_some_and(|it| !it.1.restricted && !it.1.once) {
                     self.joined.extend(own_writes);
                 }
                 is_settled = candidate.calls >= MAX_CALLS || candidate.shapes.len() >= MAX_SHAPES;
@@ -167,9 +177,15 @@ impl<'a> Verdicts<'a> {
         }
         let is_new = candidate.shapes.len() < MAX_SHAPES && candidate.shapes.insert(sample.shape());
         let Some(sample) = is_new.then(|| sample.with_origins()).flatten() else { return };
-        let crowd = Crowd::new(&sample, &self.joined);
-        let causes = Causes::new(self.abis, crowd.observed()).with_labels(labels());
-        let mut verdict = Verdict::of_crowd(&crowd, &causes);
+        let labels = labels();
+        let names = Causes::new(self.abis, [&sample.original.observed]).with_labels(labels.clone());
+        let stated = self.question.traffic.functions.get(name);
+        let crowd =
+            Crowd::new(&sample, &self.joined, stated.zip(Some(&names)), &self.question.rules);
+        let causes = Causes::new(self.abis, crowd.observed()).with_labels(labels);
+        let mut verdict = Verdict::of_crowd(&crowd, &causes, stated.is_some());
+        verdict.depends_on_engine &= self.question.rules.payments_commute;
+        candidate.keys.extend(crowd.places().flat_map(|(place, _)| crowd.keys(place, &causes)));
         if sample.original.uses_mock && verdict.verdict != Kind::Sequential {
             let verdict =
                 Verdict::unknown("A mock replaces one of its calls, and may hide a conflict.");
@@ -181,10 +197,11 @@ impl<'a> Verdicts<'a> {
         let sets = &verdict.figures.bottlenecks;
         let rank = Rank::Load {
             is_rare: sample.original.writes.is_empty() || verdict.once || crowd.founds(),
-            has_one_sender: verdict.one_sender,
+            has_callback: !sample.original.of_callbacks.is_empty(),
+            is_restricted: verdict.restricted,
             shared_addresses: sample.shared_addresses(),
             speedup: verdict.figures.speedup.unwrap_or_default().round(),
-            has_keys: !verdict.per.is_empty(),
+            speedup_apart: verdict.speedup_apart.map(f64::round),
             has_promise: sets.iter().all(|it| it.promise.is_some()),
             hot_variables: Reverse(sets.iter().map(|it| it.variables.len()).sum()),
             limit: Reverse(verdict.figures.limit),
@@ -199,17 +216,11 @@ impl<'a> Verdicts<'a> {
         verdict.add_repairs(&crowd);
         verdict.list_accesses(&crowd, &causes);
         verdict.gas = Some(crowd.gas());
-        verdict.is_plain = verdict.confirmed
-            && !verdict.one_sender
-            && verdict.per.is_empty()
-            && !sample.may_prove()
-            && sample.shared_addresses() == 0
-            && !crowd.usual().writes.is_empty();
         let names = |places: &BTreeSet<Place>| {
             places.iter().filter(|it| crowd.shards(**it) == 1).map(|it| causes.name(*it)).collect()
         };
         let [reads, writes] =
-            if verdict.one_sender { &crowd.first } else { &crowd.later }.each_ref().map(names);
+            if verdict.is_setting { &crowd.first } else { &crowd.later }.each_ref().map(names);
         let footprint = Footprint {
             gas: crowd.usual().gas(),
             reads,
@@ -239,14 +250,20 @@ impl<'a> Verdicts<'a> {
         }
     }
 
-    /// The verdicts by kind and name, and the mixes of their functions. Explains withdrawn remedies in `notes`.
-    pub(crate) fn finish(mut self, notes: &mut BTreeSet<String>) -> (Vec<Verdict>, Vec<Mix>) {
-        self.functions.retain(|name, _| self.filter.admits(name));
+    /// The verdicts by kind and name, the mixes of their functions, and the speed-up of the stated mix. Explains
+    /// withdrawn remedies in `notes`.
+    pub(crate) fn finish(
+        mut self,
+        notes: &mut BTreeSet<String>,
+    ) -> (Vec<Verdict>, Vec<Mix>, Option<f64>) {
+        let filter = &self.question.filter;
+        self.functions.retain(|name, _| filter.admits(name));
         let (mut verdicts, mut footprints) = (BTreeMap::new(), BTreeMap::new());
-        for (name, candidate) in self.functions {
-            let Some((_, mut verdict, footprint)) = candidate.best else { continue };
+        for (name, mut candidate) in self.functions {
+            let Some((_, mut verdict, footprint)) = candidate.best.take() else { continue };
             verdict.test_code = candidate.is_test_code;
-            self.readers.check(&mut verdict.figures, notes);
+            verdict.proposal = verdict.gas.map(|_| candidate.propose(&verdict));
+            self.readers.check(&mut verdict.figures, self.question, notes);
             verdicts.insert(name.clone(), verdict);
             footprints.insert(name, footprint);
         }
@@ -255,7 +272,7 @@ impl<'a> Verdicts<'a> {
             codes.sort_by_key(|it| self.abis.contract(it) != Some(contract));
             for function in self.abis.own_functions(&codes).filter(|it| !only_reads(it)) {
                 let name = self.abis.overload_name(&codes, Some(function.selector().0));
-                if self.filter.admits(&name) {
+                if filter.admits(&name) {
                     verdicts.entry(name).or_insert_with(|| Verdict {
                         verdict: Kind::Untested,
                         test_code: self.abis.is_test_code(&codes, function.selector().0),
@@ -267,11 +284,32 @@ impl<'a> Verdicts<'a> {
         let mut verdicts =
             Vec::from_iter(verdicts.into_iter().map(|(name, it)| Verdict { name, ..it }));
         verdicts.sort_by_key(|it| it.verdict);
-        (verdicts, mixes::of(&footprints))
+        (verdicts, mixes::of(&footprints), mixes::stated(&footprints, &self.question.traffic))
     }
 }
 
 impl Candidate {
+    fn note(&mut self, values: BTreeMap<String, Vec<u8>>) {
+        for (name, value) in values {
+            let known = self.values.entry(name).or_insert_with(|| Some(value.clone()));
+            known.take_if(|known| *known != value);
+        }
+    }
+
+    /// Calls an open key shared unless the recorded calls differ in it. Also returns all keys.
+    fn propose(mut self, verdict: &Verdict) -> (Calling, BTreeSet<String>) {
+        self.keys.retain(|key| key != "caller" && key != "shard");
+        let varies = |name: &str| self.values.get(name).is_some_and(Option::is_none);
+        let open =
+            verdict.accesses.iter().filter(|access| !access.own).flat_map(|access| &access.keys);
+        let shared = open.filter(|key| self.keys.contains(*key) && !varies(key)).cloned().collect();
+        let callers =
+            if verdict.restricted && !varies("caller") { Callers::One } else { Callers::Many };
+        let calls =
+            if verdict.is_for_users() { self.calls.try_into().unwrap_or(u32::MAX) } else { 0 };
+        (Calling { calls, callers, shared }, self.keys)
+    }
+
     fn keep(&mut self, new: (Rank, Verdict, Footprint)) {
         if self.best.as_ref().is_none_or(|it| new.0 < it.0) {
             self.best = Some(new);

@@ -8,13 +8,19 @@ mod project;
 mod record;
 mod sarif;
 mod screen;
+mod traffic;
 mod words;
 
 use std::path::{self, PathBuf};
 
 use anyhow::{bail, ensure};
-use clap::Args;
-use warpline_profile::{Filter, Loads, Recording, Summary, TestCounts, Verdicts};
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, TypedValueParser as _},
+};
+use warpline_profile::{
+    Filter, Loads, Question, Recording, Rules, Summary, TestCounts, Traffic, Verdicts,
+};
 use warpline_terminal::{
     BAD, FAILURE, FAINT, GOOD, Planned, Printer, SUCCESS, Styled, Target, counted,
 };
@@ -37,6 +43,8 @@ const HARDHAT_ERRORS: &str = "A test that needs the settings of Hardhat's own ne
   warpline profile -- node load.js          any command; it finds the node in $ETH_RPC_URL
   warpline profile --rpc http://127.0.0.1:8545
                                             the blocks of a running node
+  warpline profile --propose                write warpline-traffic.toml, to say what real calls share
+  warpline profile --rules monad            with the conflicts and prices of another chain
   warpline profile --save                   write warpline-profile.json, to commit it
   warpline profile --check                  compare with that file
   warpline profile --check --regressions --sarif profile.sarif
@@ -59,6 +67,15 @@ pub(crate) struct ProfileArgs {
     /// Treat the calls of these contracts or functions as set-up.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     skip: Vec<String>,
+    /// What conflicts, and what a remedy costs [default: those of `--check`, `warpline` for the chain of a `warpline node`, or `ethereum`].
+    #[arg(long, value_name = "NAME", value_parser = rules_parser())]
+    rules: Option<Rules>,
+    /// The file that says who calls, which keys the calls share, and their mix [default: warpline-traffic.toml, if it exists].
+    #[arg(long, value_name = "FILE")]
+    traffic: Option<PathBuf>,
+    /// Write that file from the recorded calls. It must not exist.
+    #[arg(long, conflicts_with_all = ["save", "check"])]
+    propose: bool,
     /// Further artefacts, such as those of a package. Can be repeated.
     #[arg(long, value_name = "PATH")]
     abi: Vec<PathBuf>,
@@ -71,7 +88,7 @@ pub(crate) struct ProfileArgs {
     /// Fail if they differ from the file of `--save`. Name another one as `--check=FILE`.
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true, default_missing_value = BASELINE, conflicts_with = "save")]
     check: Option<PathBuf>,
-    /// Let `--check` fail only for a lower speed-up, a new hot variable or a lost verdict.
+    /// Let `--check` fail only for a lower speed-up, a new hot variable, a lost key or a lost verdict.
     #[arg(long, requires = "check")]
     regressions: bool,
     /// By how many percent the speed-up may differ from the file.
@@ -103,9 +120,41 @@ pub(crate) struct ProfileArgs {
     rpc_header: Vec<String>,
 }
 
+fn rules_parser() -> impl clap::builder::TypedValueParser<Value = Rules> {
+    let by_name = |name: String| Rules::named(&name).ok_or("unknown rules");
+    PossibleValuesParser::new(Rules::ALL.map(|rules| rules.name)).try_map(by_name)
+}
+
+fn chosen_rules(args: &ProfileArgs, baseline: Option<&Baseline>) -> anyhow::Result<Rules> {
+    match (args.rules, baseline, &args.rpc) {
+        (named, Some(baseline), _) => baseline.rules(named),
+        (Some(named), None, _) => Ok(named),
+        (None, None, Some(url)) => {
+            record::rules_of_node(url, &NodeArgs::uncached(&args.rpc_header)?)
+        }
+        (None, None, None) => Ok(Rules::ETHEREUM),
+    }
+}
+
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
+    let traffic_path = args.traffic.clone().unwrap_or_else(|| traffic::FILE.into());
+    ensure!(
+        !(args.propose && traffic_path.exists()),
+        "{} exists: edit it, or name a new file with --traffic",
+        traffic_path.display()
+    );
+    let proposed = args.propose.then(|| Planned::new(&traffic_path)).transpose()?;
     let expected = args.check.as_deref().map(Baseline::read).transpose()?;
+    let question = Question {
+        filter: Filter { only: args.only.clone(), skip: args.skip.clone() },
+        rules: chosen_rules(args, expected.as_ref())?,
+        traffic: if args.propose {
+            Traffic::default()
+        } else {
+            traffic::read(args.traffic.as_deref())?
+        },
+    };
     let saved = args.save.as_deref().map(Planned::new).transpose()?;
     let files = [&args.save, &args.check, &args.json, &args.sarif]
         .map(|it| path::absolute(it.as_ref()?).ok());
@@ -120,7 +169,7 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
     let json = Target::open(args.json.as_deref())?;
     let findings = Target::open(args.sarif.as_deref())?;
     let project = Project::here();
-    let (summary, failure) = profile(args, project)?;
+    let (summary, failure) = profile(args, project, &question)?;
     let printer =
         Printer::new(![&json, &findings].iter().any(|it| matches!(it, Some(Target::Stdout))));
     if args.details || summary.verdicts.iter().all(|it| it.gas.is_none() || it.test_code) {
@@ -129,16 +178,23 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
         screen::print(&summary, &printer)?;
     }
     json.map(|it| it.write(&summary)).transpose()?;
-    findings.map(|it| it.write(&sarif::of(&summary, project.config().as_deref()))).transpose()?;
+    findings
+        .map(|it| it.write(&sarif::of(&summary, &question.traffic, project.config().as_deref())))
+        .transpose()?;
     if let Some(failure) = failure {
         bail!("{failure}, so the profile may lack calls, and is neither saved nor checked");
+    }
+    if let Some(file) = proposed {
+        file.write(traffic::propose(&summary)?.as_bytes())?;
+        printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), traffic_path.display()))?;
     }
     if let Some((file, path)) = saved.zip(args.save.as_ref()) {
         file.write(Baseline::of(&summary)?.text()?.as_bytes())?;
         printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
     }
     let Some((expected, path)) = expected.zip(args.check.as_ref()) else { return Ok(SUCCESS) };
-    let differences = expected.check(&summary, args.tolerance, args.regressions)?;
+    let differences =
+        expected.check(&summary, &question.traffic, args.tolerance, args.regressions)?;
     if differences.is_empty() {
         let verdict = if args.regressions { "no regression from" } else { "agrees with" };
         printer.line(format_args!("{} {}", Styled(GOOD, verdict), path.display()))?;
@@ -153,7 +209,11 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
 }
 
 /// Also returns the failure of a command, if that decides the exit status.
-fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Option<String>)> {
+fn profile(
+    args: &ProfileArgs,
+    project: Project,
+    question: &Question,
+) -> anyhow::Result<(Summary, Option<String>)> {
     let Sources { run, tests, note } = match args.rpc {
         Some(_) => Sources::default(),
         None => project.sources(args.file.as_deref(), &args.command, args.tests)?,
@@ -169,8 +229,7 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
         (None, Some(run)) => record::of_command(run, &args.node)?,
         (None, None) => (Recording::default(), None),
     };
-    let (executed, filter) =
-        (recording.execute()?, Filter { only: args.only.clone(), skip: args.skip.clone() });
+    let executed = recording.execute()?;
     let mut abis = match (executed.is_empty(), &tests, &failure) {
         (false, ..) => project.artefacts(&args.abi, run.as_ref().is_some_and(Run::is_forge))?,
         (true, Some(_), _) => Default::default(),
@@ -187,9 +246,11 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
             )
         }
     };
-    let loads = Loads::new(&executed, &abis, &filter);
+    let loads = Loads::new(&executed, &abis, question);
+    let needs_verdicts =
+        !loads.has_many_senders || args.propose || !question.traffic.functions.is_empty();
     let (mut tested, mut notes) = (None, Vec::from_iter(note));
-    if let Some((config, options)) = tests.as_ref().filter(|_| !loads.has_many_senders) {
+    if let Some((config, options)) = tests.as_ref().filter(|_| needs_verdicts) {
         anstream::eprintln!("{}", Styled(FAINT, "forge builds the project and runs its tests"));
         match config.test(options) {
             Err(error) if !executed.is_empty() => notes.push(format!("{error:#}.")),
@@ -197,15 +258,15 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
         }
         abis = project.artefacts(&args.abi, true)?;
     }
-    let mut verdicts = Verdicts::new(&abis, &filter);
+    let mut verdicts = Verdicts::new(&abis, question);
     let is_test_suite = run.as_ref().is_some_and(Run::is_test_suite);
-    if !loads.has_many_senders || is_test_suite {
+    if needs_verdicts || is_test_suite {
         recording.offer_calls(&mut verdicts);
     }
     let counts = tested.map(|it| it.replay(&mut verdicts)).transpose()?;
     notes.extend(counts.iter().flat_map(notes_on_tests));
     notes.extend(project.solidity_tests().filter(|_| is_test_suite && counts.is_none()));
-    let mut summary = Summary::new(loads, verdicts, &filter)?;
+    let mut summary = Summary::new(loads, verdicts)?;
     ensure!(
         !executed.is_empty() || !summary.verdicts.is_empty(),
         "forge has run {}, and none calls a contract that counts. Mend any error above, write such a test, or change --only and --skip; a mock or a dependency needs --only.{}",

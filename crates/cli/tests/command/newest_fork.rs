@@ -158,10 +158,12 @@ fn use_servers(folder: &Path, url: &str) {
     let follower = Watched::start(&folder.join("follower"), &options);
     result(&follower.node, "eth_getBlockByNumber", &json!(["0x3", false]));
 
-    let node = Watched::start(&folder.join("data"), &["--mine", "auto"]);
+    let node = Watched::start(&folder.join("data"), &["--mine", "auto", "--http.api", "all"]);
     let options = "--for 300ms --accounts 8 --batch 4 --connections 2";
     let (status, output) = outcome(folder, &format!("load http://{} {options}", node.node.http));
     assert_eq!(status, 0, "{output}");
+    let (status, output) = outcome(folder, &format!("profile --rpc http://{}", node.node.http));
+    assert!(status == 0 && output.contains("Rules: warpline"), "{output}");
 }
 
 #[test]

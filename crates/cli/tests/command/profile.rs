@@ -2,6 +2,7 @@
 
 mod loads;
 mod projects;
+mod traffic;
 
 use std::{fs, path::Path};
 
@@ -48,12 +49,13 @@ fn a_profile_names_all_hot_slots_and_a_check_notices_them() {
     let (hot, free, folder) = (called(TWO_COUNTERS, "32"), called(OWN_SLOT, "32"), folder(&[]));
     let found = crate::json(&profile(&hot, folder.path(), &["--json", "-"]).success());
     assert_eq!(
-        [&found["transactions"], &found["users"], &found["speedup_without_repairs"]],
+        [&found["transactions"], &found["users"], &found["speedup"]],
         [&json!(64), &json!(32), &json!(1.0)]
     );
     // In one block, only the first call changes the time.
     assert_eq!(found["bottlenecks"][0]["variables"].as_array().unwrap().len(), 2, "{found}");
     assert!(found["notes"][0].as_str().unwrap().contains("--abi"));
+    assert_eq!(found["rules"]["name"], "ethereum", "a development node stands in for any chain");
 
     assert!(stderr(&profile(&free, folder.path(), &["--check"]).code(2)).contains("--save"));
     assert!(
@@ -76,10 +78,7 @@ fn a_profile_marks_the_conflicts_that_warpline_repairs() {
         [(TWO_COUNTERS, true, json!([true, true])), (numbered, false, json!([true, null]))]
     {
         // Three users are too few for a load, so a verdict repeats their call.
-        for (users, figures, with, without) in [
-            ("32", "", "speedup", "speedup_without_repairs"),
-            ("3", "/verdicts/0", "speedup_with_repairs", "speedup"),
-        ] {
+        for (users, figures) in [("32", ""), ("3", "/verdicts/0")] {
             let dev = called(code, users);
             let options = ["--json", "found.json", "--sarif", "found.sarif"];
             let screen = stdout(&profile(&dev, folder.path(), &options).success());
@@ -87,8 +86,12 @@ fn a_profile_marks_the_conflicts_that_warpline_repairs() {
                 .map(|name| fs::read_to_string(folder.path().join(name)).unwrap());
             let json: Value = json.parse().unwrap();
             let found = json.pointer(figures).unwrap();
-            assert_eq!(found[without], 1.0, "{found}");
-            assert_eq!(found[with].as_f64().unwrap() > 4.0, is_parallel, "{found}");
+            assert_eq!(found["speedup"], 1.0, "{found}");
+            assert_eq!(
+                found["speedup_with_repairs"].as_f64().unwrap() > 4.0,
+                is_parallel,
+                "{found}"
+            );
             let variables = found["bottlenecks"][0]["variables"].as_array().unwrap();
             let marked = Value::from_iter(variables.iter().map(|hot| hot["repaired"].clone()));
             assert_eq!(marked, marks, "{found}");
@@ -96,6 +99,12 @@ fn a_profile_marks_the_conflicts_that_warpline_repairs() {
             for text in [screen, sarif] {
                 assert!(text.contains("only other engines need a change"), "{text}");
             }
+            let repaired =
+                crate::json(&profile(&dev, folder.path(), &["--rules", "warpline", "--json", "-"]));
+            assert_eq!(
+                repaired.pointer(figures).unwrap()["speedup"],
+                found["speedup_with_repairs"]
+            );
         }
     }
 }

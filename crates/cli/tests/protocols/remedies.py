@@ -1,4 +1,5 @@
-"""Follows each kind of advice in OpenZeppelin's contracts, and compares the new profile with the promise and the price.
+"""Follows each kind of advice in OpenZeppelin's contracts, and compares the new profile with the promise and the price,
+under Amsterdam.
 
 The edits cover the profiled calls. A real migration also adapts their counterparts, such as withdrawals.
 """
@@ -53,7 +54,7 @@ EDITS = {
 
 def verdicts(program, tools):
     env = {**os.environ, "PATH": f"{tools}/node_modules/.bin:{os.environ['PATH']}", "FOUNDRY_SOLC": f"{tools}/solc"}
-    output = subprocess.check_output([program, "profile", "--json", "-"], cwd="remedies", env=env)
+    output = subprocess.check_output([program, "profile", "--node=--hardfork amsterdam", "--json", "-"], cwd="remedies", env=env)
     return {it["name"]: it for it in json.loads(output)["verdicts"]}
 
 

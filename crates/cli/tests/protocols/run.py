@@ -50,15 +50,15 @@ def check(program, name):
     found, page = profile(program, name, package)
     print(f"The page says `{page['before']}` before the calls, and `{page['after']}` after them.", flush=True)
     if not hot:
-        assert found["speedup_without_repairs"] > 6 and "always" not in (page["before"], page["after"])
+        assert found["speedup"] > 6 and "always" not in (page["before"], page["after"])
         return
-    assert found["speedup_without_repairs"] < 1.1 and page["before"] != "never" and page["after"] == "always"
+    assert found["speedup"] < 1.1 and page["before"] != "never" and page["after"] == "always"
     first = found["bottlenecks"][0]
     names = sorted(it["name"] for it in first["variables"])
     assert len(names) == len(hot) and all(map(str.startswith, names, sorted(hot))) and first["after"] > 6, first
     assert len(page["bottlenecks"][0]["variables"]) == len(hot), page
     if name in ADVISED:
-        reached = profile(program, f"{name}-advised", package)[0]["speedup_without_repairs"]
+        reached = profile(program, f"{name}-advised", package)[0]["speedup"]
         assert abs(reached / first["promise"] - 1) <= 0.15
 
 

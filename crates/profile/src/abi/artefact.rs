@@ -33,6 +33,8 @@ pub(super) struct Artefact {
     pub(super) source_map: Option<SourceMap>,
     /// The functions that a test harness adds.
     pub(super) test_functions: BTreeSet<Selector>,
+    /// The contract of the project that such a harness extends.
+    pub(super) harnessed: Option<String>,
 }
 
 /// An object whose members are parsed on demand. Most of a `build-info` file is never needed.
@@ -116,6 +118,15 @@ impl Artefact {
         let code = Code::of_artefact(contract).unwrap_or_default();
         let test_functions =
             syntax.map(|(all, unit)| all.test_functions(unit, name)).unwrap_or_default();
-        Some(Self { name: printable(name), abi, code, layout, source_map: None, test_functions })
+        let harnessed = syntax.and_then(|(all, unit)| all.harnessed(unit, name)).map(printable);
+        Some(Self {
+            name: printable(name),
+            abi,
+            code,
+            layout,
+            source_map: None,
+            test_functions,
+            harnessed,
+        })
     }
 }

@@ -4,7 +4,7 @@ use alloy_json_abi::Function;
 use alloy_primitives::{Bytes, hex};
 use warpline_analysis::layout::printable;
 
-use super::Abis;
+use super::{Abis, Contract};
 
 impl Abis {
     /// The functions in the artefacts of `codes`.
@@ -38,7 +38,14 @@ impl Abis {
             Some(Err([0, 0, 0, 0])) => "fallback or constructor".to_owned(),
             Some(Err(selector)) => hex::encode_prefixed(selector),
         };
-        self.account(codes).map_or_else(|| function.clone(), |it| format!("{it}.{function}"))
+        let adds_it = |contract: &&Contract| {
+            selector.is_some_and(|selector| contract.test_functions.contains(&selector))
+        };
+        let harness = codes.iter().filter_map(|code| self.find(code)).find(adds_it);
+        let owner = harness
+            .and_then(|contract| contract.harness.as_deref())
+            .or_else(|| self.account(codes));
+        owner.map_or_else(|| function.clone(), |owner| format!("{owner}.{function}"))
     }
 
     /// The same name, with the types of the parameters if the function is overloaded.

@@ -9,7 +9,7 @@ use alloy_primitives::{Selector, U256, keccak256};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::lines::is_test_file;
+use super::lines::{is_own_file, is_test_file};
 
 /// Upper bound on nested types. A damaged tree can contain itself.
 const MAX_DEPTH: usize = 32;
@@ -22,6 +22,7 @@ pub(super) struct Node {
     node_type: String,
     name: Option<String>,
     absolute_path: String,
+    contract_kind: String,
     function_selector: Option<String>,
     nodes: Vec<Self>,
     members: Vec<Self>,
@@ -50,6 +51,8 @@ pub(super) struct Declarations<'n> {
     shared: Vec<(U256, &'n Node)>,
     /// The contracts in [files for tests](is_test_file).
     in_tests: BTreeSet<i64>,
+    /// The contracts in the project's [own files](is_own_file).
+    in_project: BTreeSet<i64>,
 }
 
 /// The types of one layout.
@@ -64,6 +67,8 @@ impl<'n> Declarations<'n> {
     pub(super) fn new(units: impl Iterator<Item = &'n Node> + Clone) -> Self {
         let tests = units.clone().filter(|it| is_test_file(&it.absolute_path));
         let in_tests = tests.flat_map(|unit| &unit.nodes).map(|it| it.id).collect();
+        let own = units.clone().filter(|unit| is_own_file(&unit.absolute_path));
+        let in_project = own.flat_map(|unit| &unit.nodes).map(|node| node.id).collect();
         let outer = units.flat_map(|unit| &unit.nodes);
         let all = outer.flat_map(|node| node.nodes.iter().chain([node]));
         let nodes: BTreeMap<_, _> = all.map(|node| (node.id, node)).collect();
@@ -72,7 +77,7 @@ impl<'n> Declarations<'n> {
             .filter_map(|it| it.diamond_storage())
             .filter_map(|(start, id)| Some((start, *nodes.get(&id)?)));
         let namespaces = nodes.values().filter_map(|it| Some((it.namespace()?, *it)));
-        Self { shared: diamonds.chain(namespaces).collect(), nodes, in_tests }
+        Self { shared: diamonds.chain(namespaces).collect(), nodes, in_tests, in_project }
     }
 
     /// The functions that only a test harness adds to the contract `name` in `unit`.
@@ -89,6 +94,18 @@ impl<'n> Declarations<'n> {
         let inherited = functions(false);
         // Without any, the contract wraps a library, whose verdicts appear nowhere else.
         if inherited.is_empty() { inherited } else { &functions(true) - &inherited }
+    }
+
+    /// The project's contract from which a test harness inherits.
+    pub(super) fn harnessed(&self, unit: &Node, name: &str) -> Option<&'n str> {
+        let contract = unit.nodes.iter().find(|node| node.name.as_deref() == Some(name))?;
+        let base =
+            contract.linearized_base_contracts.iter().find(|id| !self.in_tests.contains(id))?;
+        let base = self
+            .nodes
+            .get(base)
+            .filter(|base| base.id != contract.id && base.contract_kind == "contract")?;
+        base.name.as_deref().filter(|_| self.in_project.contains(&base.id))
     }
 
     /// The layout of the contract `name` in `unit`, with all namespaces. `given` is the compiler's own layout.

@@ -64,7 +64,7 @@ pub(super) fn count<'e>(
             && (is_early || prepares(&calls, &subjects, of_senders, &starts))
         {
             continue;
-        } else if has_crowd(&subjects) && !calls.iter().all(|it| spends_own(it.call)) {
+        } else if has_crowd(&subjects) {
             subjects.iter().zip(senders).map(|(subject, sender)| subject.or(sender)).collect()
         } else if is_chosen
             && calls.len() == entries.len()
@@ -146,18 +146,9 @@ fn is_slot_of(call: &Executed, slot: U256, key: B256) -> bool {
         || call.observed.has_key(slot, key.strip_prefix(&[0; 12]).unwrap_or(&key[..]))
 }
 
-fn own_changes(call: &Executed) -> impl Iterator<Item = &[U256; 2]> {
-    let changes = call.observed.keys.changes.iter();
-    changes.filter(|((_, slot), _)| is_slot_of(call, *slot, call.sender.into_word())).map(|it| it.1)
-}
-
 fn has_own_slot(call: &Executed) -> bool {
-    own_changes(call).next().is_some()
-}
-
-/// A sender that hands out its own tokens is no relayer.
-fn spends_own(call: &Executed) -> bool {
-    own_changes(call).any(|[before, after]| after < before)
+    let mut changes = call.observed.keys.changes.keys();
+    changes.any(|(_, slot)| is_slot_of(call, *slot, call.sender.into_word()))
 }
 
 /// Whether the calls name users before these start, as a faucet does.

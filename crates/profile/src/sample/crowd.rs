@@ -12,13 +12,14 @@ use warpline_savings::{Dependencies, Need, Place};
 
 use super::{
     Sample,
-    arguments::Kind,
     keys::{Key, Keys},
     run::Run,
-    sharing::Sharing,
+    sharing::{Access, Sharing},
 };
 use crate::{
     causes::Causes,
+    rules::Rules,
+    traffic::Calling,
     uses::{Observed, Source},
 };
 
@@ -37,22 +38,34 @@ pub(crate) struct Crowd<'c> {
 }
 
 impl<'c> Crowd<'c> {
-    pub(crate) fn new(sample: &'c Sample<'c>, joined: &BTreeSet<Place>) -> Self {
+    /// `stated` is the function's traffic, with the names of its keys.
+    pub(crate) fn new(
+        sample: &'c Sample<'c>,
+        joined: &BTreeSet<Place>,
+        stated: Option<(&Calling, &Causes<'_>)>,
+        rules: &Rules,
+    ) -> Self {
         let original = &sample.original;
         let mut sharing = Sharing::new(sample, joined);
+        if let Some((calling, causes)) = stated {
+            sharing.assume(sample, calling, causes);
+        }
         // A copy may find a queue empty, because the test has filled it for only one user.
         let serves_user = original.writes.iter().any(|it| sharing.is_own(*it));
         let copy = sample.copy(&sharing).filter(|it| !it.writes.is_empty() || !serves_user);
         if let Some(copy) = &copy {
-            sharing.add_places(sample, copy);
+            sharing.add_places(sample, copy, copy.reads().chain(copy.writes.iter().copied()));
         }
-        let is_shared = |it: &Place| !sharing.is_own(*it) && !sharing.once.contains(it);
-        let [first, mut later] = [original, copy.as_ref().unwrap_or(original)].map(|run| {
-            [
-                BTreeSet::from_iter(run.reads().filter(is_shared)),
-                run.writes.iter().copied().filter(is_shared).collect(),
-            ]
-        });
+        let nonce = (!rules.payments_commute).then_some(Place::Account(sample.call.sender));
+        sharing.add_places(sample, original, nonce.into_iter());
+        let is_shared = |place: &Place| !sharing.is_own(*place);
+        let [first, mut later]: [[BTreeSet<Place>; 2]; 2] =
+            [original, copy.as_ref().unwrap_or(original)].map(|run| {
+                let writes =
+                    BTreeSet::from_iter(run.writes.iter().copied().chain(nonce).filter(is_shared));
+                let also_read = writes.iter().copied().filter(|_| !rules.payments_commute);
+                [run.reads().filter(is_shared).chain(also_read).collect(), writes]
+            });
         // The copy has the same arguments and balances, but other users would store different ones.
         let origins = &copy.as_ref().unwrap_or(original).origins;
         let is_hot = |it: &Source| matches!(it, Source::Stored(slot) if later[1].contains(slot));
@@ -74,7 +87,12 @@ impl<'c> Crowd<'c> {
                 Vec::from_iter(first[1].iter().filter(varies).filter(|it| first[0].contains(it)));
             later.iter_mut().for_each(|it| it.extend(all.iter().copied()));
         }
-        Self { sample, copy, sharing, first, later }
+        let mut crowd = Self { sample, copy, sharing, first, later };
+        if rules.has_repairs {
+            let repaired = crowd.repaired();
+            crowd.later[0].retain(|place| !repaired.contains(place));
+        }
+        crowd
     }
 
     /// The call of each user but the first.
@@ -97,8 +115,38 @@ impl<'c> Crowd<'c> {
         self.copy.is_some()
     }
 
-    pub(crate) const fn is_privileged(&self) -> bool {
-        self.sharing.is_privileged
+    pub(crate) const fn access(&self) -> Access {
+        self.sharing.access
+    }
+
+    /// Whether the call takes no payment, and adds to no sum.
+    pub(crate) fn only_sets(&self) -> bool {
+        let Run { observed, writes, .. } = &self.sample.original;
+        let adds = |place: &Place| {
+            observed.change(*place).is_some_and(|change| observed.uses[place].adds(change))
+        };
+        self.sample.call.value.is_zero() && !writes.iter().any(adds)
+    }
+
+    /// Whether an owner or a role sets global values, such as a fee. That is no traffic.
+    pub(crate) fn is_setting(&self) -> bool {
+        let is_global = |place: &Place| self.sharing.keys[place].is_empty();
+        self.access() != Access::Anybody
+            && self.only_sets()
+            && self.sample.original.writes.iter().all(is_global)
+    }
+
+    /// Whether two calls can reach different places. A shard is a matter of chance, and no such key.
+    pub(crate) fn has_keys(&self, place: Place) -> bool {
+        self.sharing.keys.get(&place).into_iter().flatten().any(|key| !matches!(key, Key::Shard(_)))
+    }
+
+    /// Whether the place belongs to an account other than the caller's, such as a receiver.
+    pub(crate) fn is_of_a_person(&self, place: Place) -> bool {
+        let caller = Key::Person(self.sample.call.sender);
+        let is_person =
+            |key: &Key| matches!(key, Key::Person(_) | Key::Counterparty) && *key != caller;
+        self.sharing.keys.get(&place).into_iter().flatten().any(is_person)
     }
 
     /// Whether the call creates a contract that later users find, such as the pair of two tokens.
@@ -182,21 +230,14 @@ impl<'c> Crowd<'c> {
                 sets.into_iter().min_by_key(|it| (!it.is_subset(&needed), !it.contains(&caller)));
             needed.extend(best.into_iter().flatten().cloned());
         }
-        let mut names = self.names(&needed, causes);
-        let is_party = |(place, is_own)| {
-            is_own
-                && self.is_written(place)
-                && self.sharing.keys[&place].contains(&Key::Counterparty)
-        };
-        names.extend(self.places().any(is_party).then(|| "counterparty".to_owned()));
-        names
+        self.names(&needed, causes)
     }
 
     /// The parameters in which each user has its own account or id, in their order.
     pub(crate) fn own_parameters(&self, causes: &Causes<'_>) -> Vec<String> {
         let all = self.separators().into_iter().flatten().flatten().cloned().collect();
         let own = &self.names(&all, causes) | &self.own_keys(causes);
-        let names = self.sample.arguments.iter().map(|it| &*it.name).chain(["counterparty"]);
+        let names = self.sample.arguments.iter().map(|it| &*it.name);
         let mut names = Vec::from_iter(
             names.filter(|it| own.contains(*it)).filter_map(|it| it.split('.').next()),
         );
@@ -206,43 +247,11 @@ impl<'c> Crowd<'c> {
 
     /// The keys of a place, in the words of the source code.
     pub(crate) fn keys(&self, place: Place, causes: &Causes<'_>) -> BTreeSet<String> {
-        self.names(&self.sharing.keys[&place], causes)
+        self.sharing.names(self.sample, self.sharing.keys.get(&place).into_iter().flatten(), causes)
     }
 
     fn names(&self, keys: &Keys, causes: &Causes<'_>) -> BTreeSet<String> {
-        let Sample { arguments, call, target, .. } = self.sample;
-        let mut names = BTreeSet::new();
-        let mut seen = BTreeSet::new();
-        let mut open = Vec::from_iter(keys.iter().map(|it| (it, "")));
-        while let Some((key, prefix)) = open.pop() {
-            let name = match key {
-                Key::Person(address) => {
-                    match arguments.iter().find(|it| it.kind == Kind::Address(*address)) {
-                        Some(argument) => argument.name.clone(),
-                        None if address == target => "wallet".to_owned(),
-                        None if *address == call.sender => "caller".to_owned(),
-                        None => "signer".to_owned(),
-                    }
-                }
-                Key::Id(index) | Key::Choice(index) => arguments[*index].name.clone(),
-                Key::StoredId(slot) | Key::StoredChoice(slot) if self.sharing.is_own(*slot) => {
-                    causes.name(*slot).split(['[', ']']).step_by(2).collect()
-                }
-                Key::StoredId(slot) | Key::StoredChoice(slot) => {
-                    let inner = self.sharing.keys.get(slot).filter(|_| seen.insert(slot));
-                    open.extend(inner.into_iter().flatten().map(|it| (it, prefix)));
-                    continue;
-                }
-                Key::Range(inner) => {
-                    open.extend(inner.iter().map(|it| (it, "range of ")));
-                    continue;
-                }
-                Key::Shard(_) => "shard".to_owned(),
-                Key::Counterparty | Key::Fresh => continue,
-            };
-            names.insert(format!("{prefix}{name}"));
-        }
-        names
+        self.sharing.names(self.sample, keys, causes)
     }
 }
 

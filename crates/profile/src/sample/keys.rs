@@ -33,7 +33,7 @@ pub(super) enum Key {
     /// The same two kinds, in a slot that has keys itself.
     StoredId(Place),
     StoredChoice(Place),
-    /// The person in an id's record, such as a seller. The id is a key too.
+    /// The person in an id's record, such as a seller.
     Counterparty,
     /// A counter or a new contract, which no other call gets.
     Fresh,
@@ -77,6 +77,11 @@ impl<'r> Resolver<'r> {
         let account = place.account();
         let keys = match self.run.origins.places.get(&place) {
             _ if self.run.observed.created.contains(&account) => Keys::from([Key::Fresh]),
+            // A test's callback is no part of the function.
+            _ if self.run.of_callbacks.contains(&place) => Keys::from([Key::Fresh]),
+            _ if account == self.sample.call.sender && !matches!(place, Place::Slot(..)) => {
+                Keys::from([Key::Person(account)])
+            }
             _ if self.sample.setting.testers.contains(&account)
                 && matches!(place, Place::Slot(..)) =>
             {
@@ -150,18 +155,19 @@ impl<'r> Resolver<'r> {
         let address = place.and_then(|it| self.address_in(slot, it, counts));
         let is_person = address.map(|it| self.is_person(it));
         let is_global = keys.iter().all(|it| matches!(it, Key::Shard(_)));
+        let has_id =
+            keys.iter().any(|key| matches!(key, Key::Id(_) | Key::StoredId(_) | Key::Fresh));
         let key = match is_person {
             None if counts || is_global && change.is_some() => Key::Fresh,
             Some(true) if is_global && change.is_some() && !counts => Key::Fresh,
             _ if is_global => return keys,
             None => Key::StoredId(slot),
             Some(true) if address.is_some_and(|it| keys.contains(&Key::Person(it))) => return keys,
-            Some(true)
-                if self.is_wallet
-                    || keys
-                        .iter()
-                        .any(|it| matches!(it, Key::Id(_) | Key::StoredId(_) | Key::Fresh)) =>
-            {
+            Some(true) if self.is_wallet => return keys,
+            Some(true) if has_id && address == Some(self.sample.call.sender) => {
+                Key::Person(self.sample.call.sender)
+            }
+            Some(true) if has_id => {
                 keys.insert(Key::Counterparty);
                 // Each bid repays another bidder.
                 let is_gone = |[_, after]: [U256; 2]| {
@@ -209,8 +215,11 @@ impl<'r> Resolver<'r> {
         address == call.sender
             || setting.testers.contains(&address)
             || !is_placeholder && (state.code(address).is_empty() || is_receiver)
-            || gets(&SIGNS)
-            || self.has_wallet_code(address)
+            || self.is_wallet(address)
+    }
+
+    pub(super) fn is_wallet(&self, address: Address) -> bool {
+        self.run.calls.contains(&(address, SIGNS)) || self.has_wallet_code(address)
     }
 
     fn has_wallet_code(&self, address: Address) -> bool {

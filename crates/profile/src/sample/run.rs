@@ -10,6 +10,7 @@ use revm::{
 };
 use warpline_savings::Place;
 
+use super::callbacks::Callbacks;
 use crate::{
     sandbox::{CHEATCODES, Call, Context, Setting, State, answered},
     uses::{Observed, Observer, Origins},
@@ -25,6 +26,9 @@ pub(crate) struct Run {
     pub(crate) uses_mock: bool,
     /// The receiver and the selector of each call.
     pub(super) calls: BTreeSet<(Address, [u8; 4])>,
+    /// The slots that only a callback of the test has used.
+    pub(crate) of_callbacks: BTreeSet<Place>,
+    callback_gas: u64,
 }
 
 impl Run {
@@ -37,11 +41,13 @@ impl Run {
         origins: Origins,
     ) -> Option<Self> {
         // The observer comes first, so that it also sees the calls that a mock answers.
-        let mut inspector =
-            (Observer::default(), Mocks { setting, is_used: false, calls: BTreeSet::new() });
+        let mocks = Mocks { setting, is_used: false, calls: BTreeSet::new() };
+        let callbacks = Callbacks::new(&setting.testers);
+        let mut inspector = (Observer::default(), (callbacks, mocks));
         inspector.0.1.origins = origins;
         let outcome = setting.run(state, call, &mut inspector)?;
-        let (mut observer, Mocks { is_used: uses_mock, calls, .. }) = inspector;
+        let (mut observer, (callbacks, Mocks { is_used: uses_mock, calls, .. })) = inspector;
+        let (of_callbacks, callback_gas) = callbacks.finish();
         let origins = mem::take(&mut observer.1.origins);
         let observed = Observed::new(observer, &outcome);
         let mut writes =
@@ -54,7 +60,16 @@ impl Run {
             let creates = before.nonce != account.info.nonce && *address != call.sender;
             writes.extend(creates.then_some(Place::Account(*address)));
         }
-        Some(Self { observed, writes, origins, outcome, uses_mock, calls })
+        Some(Self {
+            observed,
+            writes,
+            origins,
+            outcome,
+            uses_mock,
+            calls,
+            of_callbacks,
+            callback_gas,
+        })
     }
 
     /// Follows the engine's rule: a payment reads no balance.
@@ -71,7 +86,9 @@ impl Run {
     }
 
     pub(crate) fn gas(&self) -> u64 {
-        self.outcome.result.gas().tx_gas_used()
+        let gas = self.outcome.result.gas().tx_gas_used();
+        // Refunds can take a fifth of the gas, and the callback's share of them is unknown.
+        gas.saturating_sub(self.callback_gas).max(gas / 5)
     }
 
     /// The output, if the call has failed.

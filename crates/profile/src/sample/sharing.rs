@@ -1,102 +1,175 @@
-//! Decides which keys each user has alone, and which ones the users of a block share.
+//! Decides which keys each user has alone.
 //!
-//! People differ, unless they serve others. So do ids that a person owns or that a call uses up, such as an NFT or an
-//! order. All other keys are shared, such as a token or a pool.
+//! Without a stated [traffic](crate::Traffic), only these differ between two calls: the user, an id that the user owns
+//! or the call uses up, and a new counter or contract. All other keys are *open*, and count as shared.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::{Address, U256};
 use warpline_savings::Place;
 
 use super::{
     Sample,
+    arguments::Kind,
     keys::{Key, Keys, Resolver},
     run::Run,
 };
 use crate::{
     causes::Causes,
+    traffic::{Callers, Calling},
     uses::{Origin, Source},
 };
 
-/// The starts of the usual words for the holders of a role.
-const ROLES: [&str; 11] = [
-    "admin", "authoris", "authoriz", "govern", "keeper", "manager", "minter", "operator", "owner",
-    "role", "ward",
-];
+/// The accounts that may make a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Access {
+    Anybody,
+    /// Those with a right that another account has given them. There may be one, or many.
+    Listed,
+    Owner,
+}
 
 pub(super) struct Sharing {
     pub(super) keys: BTreeMap<Place, Keys>,
     /// A place with all keys of one of these sets is the user's own.
     pub(super) own: BTreeSet<Keys>,
-    /// The nonces that change only in an operator's first call.
-    pub(super) once: BTreeSet<Place>,
+    /// Those sets of ids that the call itself proves to be the user's own. A stated traffic does not change them.
+    used_ids: Vec<Keys>,
     /// Whether the salt of a new contract has only keys that users share.
     pub(super) founds: bool,
-    /// Whether only an owner or a role may make the call.
-    pub(super) is_privileged: bool,
+    pub(super) access: Access,
+    /// The accounts that are the same in all calls, such as an owner. They are no keys.
+    fixed: Keys,
 }
 
 impl Sharing {
-    /// `joined` has the slots that users have set for themselves, which are no roles.
+    /// `joined` has the slots that users have set for themselves, which are no rights.
     pub(super) fn new(sample: &Sample<'_>, joined: &BTreeSet<Place>) -> Self {
         let run = &sample.original;
         let mut resolver = Resolver::new(sample, run);
         let places = run.reads().chain(run.writes.iter().copied());
-        let keys = places.map(|it| (it, resolver.of_place(it))).collect();
-        let mut it = Self {
-            keys,
+        let mut sharing = Self {
+            keys: places.map(|place| (place, resolver.of_place(place))).collect(),
             own: BTreeSet::from([Keys::from([Key::Fresh])]),
-            once: BTreeSet::new(),
+            used_ids: Vec::new(),
             founds: false,
-            is_privileged: false,
+            access: Access::Anybody,
+            fixed: Keys::new(),
         };
-        let people = BTreeSet::from_iter(it.keys.values().flat_map(people_in));
-        let fixed = it.follow_matches(run, &mut resolver);
-        it.is_privileged = !resolver.is_wallet
-            && it.has_role(sample, &fixed, joined)
-            && sample.refuses_strangers();
-        let operators = it.operators(run, &people);
-        for (creator, salt) in &run.origins.creations {
+        let compared = sharing.follow_matches(run, &mut resolver);
+        if !resolver.is_wallet {
+            sharing.access = sharing.access(sample, compared.contains(&Source::Caller), joined);
+        }
+        for (_, salt) in &run.origins.creations {
             let keys = resolver.of(*salt, None);
-            it.founds |= !keys.is_empty() && keys.iter().all(|it| matches!(it, Key::Choice(_)));
-            if only_person(&keys).is_some_and(|it| operators.contains(&it)) {
-                it.once.insert(Place::Account(*creator));
+            sharing.founds |=
+                !keys.is_empty() && keys.iter().all(|key| matches!(key, Key::Choice(_)));
+        }
+        let sender = sample.call.sender;
+        let people = BTreeSet::from_iter(sharing.keys.values().flat_map(people_in));
+        for person in people.into_iter().chain([sender]) {
+            let is_fixed = compared.contains(&Source::Signer(person))
+                || person == sender && sharing.access == Access::Owner;
+            let is_user = match person == sender {
+                true => sharing.access == Access::Anybody,
+                false => run.origins.has_signer(person) || resolver.is_wallet(person),
+            };
+            if is_fixed {
+                sharing.fixed.insert(Key::Person(person));
+            } else if is_user {
+                sharing.own.insert(Keys::from([Key::Person(person)]));
             }
         }
-        let mut users = &people - &operators;
-        // An operator that collects from a payer has the same payees again and again.
-        let payers = &it.payers(run) & &users;
-        if operators.contains(&sample.call.sender) && !payers.is_empty() {
-            users = payers;
-        }
-        for person in &users {
-            if !fixed.contains(&Source::Signer(*person)) && !it.is_candidate(sample, run, *person) {
-                it.own.insert(Keys::from([Key::Person(*person)]));
-            }
-        }
-        it.own_approved_ids(sample, run);
-        it.own_used_ids(run);
-        it
+        sharing.own_approved_ids(sample, run);
+        sharing.keys.values_mut().for_each(|keys| narrow(keys, &sharing.fixed));
+        sharing.own_used_ids(run);
+        sharing
     }
 
-    /// Adds the places that only another execution of the call reaches.
-    pub(super) fn add_places(&mut self, sample: &Sample<'_>, run: &Run) {
+    /// Replaces what the keys prove by what the team says.
+    pub(super) fn assume(&mut self, sample: &Sample<'_>, calling: &Calling, causes: &Causes<'_>) {
+        let caller = Key::Person(sample.call.sender);
+        let differs = |key: &&Key| match key {
+            Key::Fresh => true,
+            Key::Shard(_) => false,
+            _ if **key == caller && calling.callers == Callers::One => false,
+            _ => !self.names(sample, [*key], causes).is_subset(&calling.shared),
+        };
+        let keys = self.keys.values().flatten().chain([&caller, &Key::Fresh]);
+        self.own = keys.filter(differs).map(|key| Keys::from([key.clone()])).collect();
+    }
+
+    /// Adds further places that `run` reaches.
+    pub(super) fn add_places(
+        &mut self,
+        sample: &Sample<'_>,
+        run: &Run,
+        places: impl Iterator<Item = Place>,
+    ) {
         let mut resolver = Resolver::new(sample, run);
-        for place in run.reads().chain(run.writes.iter().copied()) {
-            self.keys.entry(place).or_insert_with(|| resolver.of_place(place));
+        for place in places {
+            narrow(self.keys.entry(place).or_insert_with(|| resolver.of_place(place)), &self.fixed);
         }
     }
 
     pub(super) fn is_own(&self, place: Place) -> bool {
-        self.keys.get(&place).is_some_and(|keys| self.own.iter().any(|it| it.is_subset(keys)))
+        self.keys.get(&place).is_some_and(|keys| self.own.iter().any(|own| own.is_subset(keys)))
+    }
+
+    /// Keys in the words of the source code.
+    pub(super) fn names<'k>(
+        &'k self,
+        sample: &Sample<'_>,
+        keys: impl IntoIterator<Item = &'k Key>,
+        causes: &Causes<'_>,
+    ) -> BTreeSet<String> {
+        let Sample { arguments, call, target, .. } = sample;
+        let mut names = BTreeSet::new();
+        let mut seen = BTreeSet::new();
+        let mut open = Vec::from_iter(keys.into_iter().map(|key| (key, "")));
+        while let Some((key, prefix)) = open.pop() {
+            let is_personal =
+                |slot| self.keys.get(slot).is_some_and(|keys| people_in(keys).next().is_some());
+            let name = match key {
+                Key::Person(address) => {
+                    match arguments.iter().find(|argument| argument.kind == Kind::Address(*address))
+                    {
+                        Some(argument) => argument.name.clone(),
+                        None if address == target => "wallet".to_owned(),
+                        None if *address == call.sender => "caller".to_owned(),
+                        None => "signer".to_owned(),
+                    }
+                }
+                Key::Id(index) | Key::Choice(index) => arguments[*index].name.clone(),
+                Key::StoredId(slot) if !is_personal(slot) && !self.is_used_up(*slot) => {
+                    let inner = self.keys.get(slot).filter(|_| seen.insert(slot));
+                    open.extend(inner.into_iter().flatten().map(|key| (key, prefix)));
+                    continue;
+                }
+                // Many ids can lead to one stored value, as many auctions have one token.
+                Key::StoredId(slot) | Key::StoredChoice(slot) => {
+                    causes.name(*slot).split(['[', ']']).step_by(2).collect()
+                }
+                Key::Range(inner) => {
+                    open.extend(inner.iter().map(|key| (key, "range of ")));
+                    continue;
+                }
+                Key::Shard(_) => "shard".to_owned(),
+                Key::Counterparty => "counterparty".to_owned(),
+                Key::Fresh => continue,
+            };
+            names.insert(format!("{prefix}{name}"));
+        }
+        names
+    }
+
+    fn is_used_up(&self, slot: Place) -> bool {
+        self.keys.get(&slot).is_some_and(|keys| self.used_ids.iter().any(|ids| ids.is_subset(keys)))
     }
 
     /// Notes the ids whose owner the call checks. Returns the people that equal a global address.
     fn follow_matches(&mut self, run: &Run, resolver: &mut Resolver<'_>) -> Vec<Source> {
-        let mut fixed = Vec::new();
+        let mut compared = Vec::new();
         for (address, [person, other]) in &run.origins.matches {
             if resolver.of(*person, None) != Keys::from([Key::Person(*address)]) {
                 continue;
@@ -107,80 +180,43 @@ impl Sharing {
             };
             let sources = run.origins.sources(*person);
             if keys.is_empty() {
-                fixed.extend(sources);
+                compared.extend(sources);
             } else if has_id(&keys) && sources != [Source::Signer(*address)] {
                 self.own.insert(keys);
             }
         }
-        fixed
+        compared
     }
 
-    /// Whether the call looks up a right of its caller, and a stranger would lack nothing else.
-    fn has_role(&self, sample: &Sample<'_>, fixed: &[Source], joined: &BTreeSet<Place>) -> bool {
+    /// Finds out by experiment. `is_compared` says that the call finds its caller equal to a global address.
+    fn access(&self, sample: &Sample<'_>, is_compared: bool, joined: &BTreeSet<Place>) -> Access {
         let run = &sample.original;
-        let observed = &run.observed;
-        let adds =
-            |it: &Place| observed.change(*it).is_some_and(|change| observed.uses[it].adds(change));
-        let only_sets = sample.call.value.is_zero() && !run.writes.iter().any(adds);
-        let is_role = |it: &Place| {
-            // Only its name tells the minters of a token from the allowed buyers.
-            let name = Causes::new(sample.abis, [observed]).name(*it);
-            let variable = name.split_once('.').and_then(|it| it.1.split('[').next());
-            if !only_sets && variable.is_some_and(|it| !names_role(it)) {
-                return false;
-            }
-            let caller = Key::Person(sample.call.sender);
-            // A role is a few bits or a time, and no amount of tokens.
-            let value = run.before(*it);
+        let slots = Vec::from_iter(slots_of_caller(run));
+        if is_compared && sample.refuses_strangers() {
+            // The stranger may also have lacked only the tokens that the caller spends.
+            let spends = |slot: &Place| {
+                run.observed.change(*slot).is_some_and(|[before, after]| after < before)
+            };
+            return if slots.iter().any(spends) { Access::Listed } else { Access::Owner };
+        }
+        let caller = Key::Person(sample.call.sender);
+        let may_be_right = |slot: &Place| {
+            // A right is a few bits or a time, and no amount of tokens.
+            let value = run.before(*slot);
             !value.is_zero()
                 && (value.bit_len() <= 48 || value.count_ones() <= 8)
-                && !joined.contains(it)
-                && self.keys[it].iter().all(|key| *key == caller || matches!(key, Key::StoredId(_)))
+                && !run.writes.contains(slot)
+                && !joined.contains(slot)
+                && self.keys[slot]
+                    .iter()
+                    .all(|key| *key == caller || matches!(key, Key::StoredId(_)))
         };
-        let slots = Vec::from_iter(slots_of_caller(run));
-        fixed.contains(&Source::Caller) && !slots.iter().any(|it| falls(run, *it))
-            || slots.iter().all(|it| !run.writes.contains(it)) && slots.iter().any(is_role)
-    }
-
-    /// The people for whom another account holds the tokens of further people.
-    fn operators(&self, run: &Run, people: &BTreeSet<Address>) -> BTreeSet<Address> {
-        let balances = run
-            .observed
-            .uses
-            .keys()
-            .filter(|it| people.len() > 1 && run.observed.is_token_balance(**it));
-        let operator = |place: &Place| {
-            let keys = Some(&self.keys[place]).filter(|it| !it.contains(&Key::Counterparty))?;
-            only_person(keys).filter(|it| !run.observed.leads_to(*it, *place))
-        };
-        balances.filter_map(operator).collect()
-    }
-
-    fn payers(&self, run: &Run) -> BTreeSet<Address> {
-        let balances =
-            run.writes.iter().filter(|it| falls(run, **it) && run.observed.is_token_balance(**it));
-        balances.filter_map(|it| only_person(&self.keys[it])).collect()
-    }
-
-    /// Whether the call credits a listed account without a transfer, as a vote does, or appends to its inbox.
-    fn is_candidate(&self, sample: &Sample<'_>, run: &Run, person: Address) -> bool {
-        let observed = &run.observed;
-        let slots =
-            || self.keys.iter().filter(|it| only_person(it.1) == Some(person)).map(|it| *it.0);
-        let rises = |it| {
-            observed
-                .change(it)
-                .map(|change| change[1] > change[0] && observed.uses[&it].adds(change))
-        };
-        let changes = Vec::from_iter(slots().filter_map(rises));
-        let is_listed = slots().any(|it| run.before(it) == U256::ONE && !run.writes.contains(&it));
-        let appends = slots().any(|it| rises(it) == Some(true) && observed.uses[&it].index != 0);
-        person != sample.call.sender
-            && !self.is_privileged
-            && !run.origins.has_signer()
-            && observed.holders.iter().all(|it| it.1 != person)
-            && (is_listed && !changes.is_empty() && !changes.contains(&false)
-                || appends && observed.holders.is_empty() && sample.call.value.is_zero())
+        let rights = Vec::from_iter(slots.into_iter().filter(may_be_right));
+        if !rights.is_empty() && sample.fails_without(&rights) {
+            Access::Listed
+        } else {
+            Access::Anybody
+        }
     }
 
     /// Notes the ids whose owner has approved the caller.
@@ -205,26 +241,22 @@ impl Sharing {
             let is_claimed = before.is_zero()
                 && usage.is_examined()
                 && keys.iter().any(|it| matches!(it, Key::Choice(_)));
-            let has_sum =
-                sums.iter().any(|it| it.0.is_superset(keys) && !it.0.contains(&Key::Counterparty));
+            let has_sum = sums.iter().any(|it| it.0.is_superset(keys));
             let is_bitmap = keys.iter().any(|it| matches!(it, Key::Range(_)));
             if (has_id(keys) || is_claimed) && !has_sum && !is_bitmap {
                 self.own.insert(keys.clone());
             }
         }
+        self.used_ids = self.own.iter().filter(|keys| has_id(keys)).cloned().collect();
     }
 }
 
-/// Whether a word in the name of a variable is that of a role, as in `isMinter` but not in `rewards`.
-fn names_role(variable: &str) -> bool {
-    let mut words = String::new();
-    for (before, letter) in iter::once(' ').chain(variable.chars()).zip(variable.chars()) {
-        words.extend((letter.is_uppercase() && before.is_lowercase()).then_some(' '));
-        words.push(letter.to_ascii_lowercase());
-    }
-    words.split(|it: char| !it.is_alphabetic()).any(|word| {
-        ["auth", "auths"].contains(&word) || ROLES.iter().any(|it| word.starts_with(it))
-    })
+/// Removes the keys that separate no two calls. Many ids can name one counterparty.
+fn narrow(keys: &mut Keys, fixed: &Keys) {
+    let has_counterparty = keys.contains(&Key::Counterparty);
+    keys.retain(|key| {
+        !fixed.contains(key) && (!has_counterparty || matches!(key, Key::Counterparty | Key::Fresh))
+    });
 }
 
 /// The slots to which `msg.sender` itself leads, and not just an equal argument.
@@ -234,31 +266,10 @@ fn slots_of_caller(run: &Run) -> impl Iterator<Item = Place> {
     places.map(|it| *it.0).filter(|it| matches!(it, Place::Slot(..)))
 }
 
-fn falls(run: &Run, place: Place) -> bool {
-    run.observed.change(place).is_some_and(|[before, after]| after < before)
-}
-
 fn has_id(keys: &Keys) -> bool {
     keys.iter().any(|it| matches!(it, Key::Id(_) | Key::StoredId(_)))
 }
 
 fn people_in(keys: &Keys) -> impl Iterator<Item = Address> {
     keys.iter().filter_map(|it| if let Key::Person(address) = it { Some(*address) } else { None })
-}
-
-fn only_person(keys: &Keys) -> Option<Address> {
-    people_in(keys).next().filter(|_| people_in(keys).count() == 1 && !has_id(keys))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn only_a_whole_word_names_a_role() {
-        for name in ["wards", "isMinter", "_roles", "IS_KEEPER", "authorized", "storage.auth"] {
-            assert!(super::names_role(name), "{name}");
-        }
-        for name in ["rewards", "isAwarded", "authors", "parole", "buyers"] {
-            assert!(!super::names_role(name), "{name}");
-        }
-    }
 }

@@ -94,8 +94,8 @@ impl Origins {
         found
     }
 
-    pub(crate) fn has_signer(&self) -> bool {
-        self.nodes.iter().any(|it| matches!(it, Node::Source(Source::Signer(_))))
+    pub(crate) fn has_signer(&self, signer: Address) -> bool {
+        self.nodes.contains(&Node::Source(Source::Signer(signer)))
     }
 
     pub(super) fn of(&mut self, source: Source) -> Origin {

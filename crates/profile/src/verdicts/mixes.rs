@@ -9,10 +9,12 @@ use alloy_primitives::{Address, U256};
 use serde::Serialize;
 use warpline_savings::Place;
 
-use crate::{causes::speedup, sample::link};
+use crate::{causes::speedup, sample::link, traffic::Traffic};
 
 /// The calls of each function in a mix.
 const ROUNDS: usize = 64;
+/// The calls in a block of the stated mix.
+const BLOCK_CALLS: u64 = 1_024;
 
 /// The variables that all callers of a function have in common.
 #[derive(Debug, Default)]
@@ -47,29 +49,39 @@ pub(super) fn of(functions: &BTreeMap<String, Footprint>) -> Vec<Mix> {
             |it: &Footprint| !it.is_restricted && !writes(it) && it.reads.contains(variable);
         groups.entry([names(&writes), names(&reads)]).or_default().push(variable.clone());
     }
-    let numbers = BTreeMap::from_iter(written.into_iter().zip(0_u64..));
-    let places = |names: &BTreeSet<String>| {
-        BTreeSet::from_iter(
-            names
-                .iter()
-                .filter_map(|it| Some(Place::Slot(Address::ZERO, U256::from(*numbers.get(it)?)))),
-        )
-    };
     let mix = |([writers, readers], variables): ([Vec<String>; 2], _)| {
         let all = Vec::from_iter(writers.iter().chain(&readers).map(|it| &functions[it]));
         if all.len() < 2 || all.iter().all(|it| it.is_restricted) {
             return None;
         }
-        let round =
-            Vec::from_iter(all.iter().map(|it| (it.gas, [&it.reads, &it.writes].map(places))));
-        let calls = || round.iter().cycle().take(ROUNDS * round.len());
-        let times = Vec::from_iter(calls().map(|it| Duration::from_nanos(it.0)));
-        Some(Mix {
-            variables,
-            writers,
-            readers,
-            speedup: speedup(&times, &link(calls().map(|it| it.1.each_ref()), |_| 1)),
-        })
+        let calls = all.iter().copied().cycle().take(ROUNDS * all.len());
+        Some(Mix { variables, writers, readers, speedup: speedup_of(&Vec::from_iter(calls)) })
     };
     groups.into_iter().filter_map(mix).collect()
+}
+
+/// The speed-up of a block in which each function of `traffic` has its weight, evenly spread.
+pub(super) fn stated(functions: &BTreeMap<String, Footprint>, traffic: &Traffic) -> Option<f64> {
+    let judged = traffic.functions.iter().filter_map(|(name, calling)| {
+        Some((functions.get(name).filter(|footprint| footprint.gas > 0)?, u64::from(calling.calls)))
+    });
+    let total: u64 = judged.clone().map(|(_, weight)| weight).sum();
+    let mut calls = Vec::new();
+    for (footprint, weight) in judged.filter(|(_, weight)| *weight > 0) {
+        let count = (weight * BLOCK_CALLS).div_ceil(total);
+        calls.extend((0..count).map(|index| ((2 * index + 1) * BLOCK_CALLS / count, footprint)));
+    }
+    calls.sort_by_key(|(position, _)| *position);
+    (total > 0).then(|| speedup_of(&Vec::from_iter(calls.into_iter().map(|(_, call)| call))))
+}
+
+fn speedup_of(calls: &[&Footprint]) -> f64 {
+    let written = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.writes));
+    let numbers = BTreeMap::from_iter(written.into_iter().zip(0_u64..));
+    let place = |name| Some(Place::Slot(Address::ZERO, U256::from(*numbers.get(name)?)));
+    let places = calls.iter().map(|call| {
+        [&call.reads, &call.writes].map(|names| BTreeSet::from_iter(names.iter().filter_map(place)))
+    });
+    let times = Vec::from_iter(calls.iter().map(|call| Duration::from_nanos(call.gas)));
+    speedup(&times, &link(Vec::from_iter(places).iter().map(|sets| sets.each_ref()), |_| 1))
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warpline_savings::{Bottleneck, Remedy};
+use warpline_savings::Remedy;
 
 use crate::{
     causes::{Causes, Figures},
-    prices::Price,
     sample::{Crowd, Run},
+    summary::Question,
 };
 
 /// The calls come from different tests, so names identify the variables.
@@ -27,7 +27,7 @@ impl Readers {
             .observed
             .uses
             .iter()
-            .filter(|it| reads.contains(it.0) && !crowd.is_privileged());
+            .filter(|it| reads.contains(it.0) && !crowd.is_setting());
         // A variable that shares its slot with a price is not itself part of a result, so `Causes` judges the changed ones.
         let in_results = uses.filter(|(place, usage)| match writes.contains(place) {
             true => causes.remedy(**place) == Some(Remedy::Redesign),
@@ -46,7 +46,12 @@ impl Readers {
     }
 
     /// Withdraws the remedies that would break a reader, says so in `notes`, and prices the others.
-    pub(super) fn check(&self, figures: &mut Figures, notes: &mut BTreeSet<String>) {
+    pub(super) fn check(
+        &self,
+        figures: &mut Figures,
+        question: &Question,
+        notes: &mut BTreeSet<String>,
+    ) {
         let plain = |name: &str| name.split(" #").next().unwrap_or_default().to_owned();
         let views = |name: &str| self.views.get(&plain(name)).into_iter().flatten();
         let variables = figures.bottlenecks.iter_mut().flat_map(|it| &mut it.variables);
@@ -61,8 +66,7 @@ impl Readers {
                 it.remedy = Some(Remedy::Redesign);
             }
         }
-        Bottleneck::set_promises(&mut figures.bottlenecks);
-        figures.prices = Price::of(&figures.bottlenecks);
+        figures.advise(question);
         for price in &mut figures.prices {
             views(&price.variable).for_each(|it| price.add_getter(&it.1));
         }

@@ -1,6 +1,6 @@
 //! What the profile says about one function.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use warpline_analysis::layout::printable;
@@ -8,8 +8,9 @@ use warpline_savings::{Bottleneck, CONFLICT_CORES, HotVariable, Place, Remedy};
 
 use crate::{
     abi::Abis,
-    causes::{Causes, Figures},
-    sample::{Crowd, USERS},
+    causes::{Causes, Figures, speedup},
+    sample::{self, Crowd, USERS},
+    traffic::{Calling, plain_name},
 };
 
 /// Calls with a lower speed-up form a chain.
@@ -41,11 +42,23 @@ pub struct Verdict {
     pub users: usize,
     /// The parameters in which each call has its own account or id.
     pub own: Vec<String>,
-    /// Whether only an owner or a role may call it.
+    /// Whether a caller needs a right that another account gives.
+    pub restricted: bool,
+    /// Whether only an owner may call it, or a role that sets values.
     pub one_sender: bool,
+    /// Whether such a caller sets only global values, such as a fee.
+    #[serde(skip)]
+    pub is_setting: bool,
+    /// The speed-up if the calls share no key. `None` if the team has stated their traffic.
+    pub speedup_apart: Option<f64>,
+    /// The variables on which the calls can conflict. Calls that share all keys of one of its sets do.
+    pub conflicts: BTreeMap<String, BTreeSet<BTreeSet<String>>>,
+    /// The traffic of the recorded calls, and all keys of the function.
+    #[serde(skip)]
+    pub proposal: Option<(Calling, BTreeSet<String>)>,
     /// Of one call, as a transaction of its own.
     pub gas: Option<u64>,
-    /// The keys that all calls share. Calls that differ in them run in parallel.
+    /// The keys of `conflicts`, unless one is global. Calls that differ in all of them run in parallel.
     pub per: BTreeSet<String>,
     /// The keys in which the calls differ.
     pub across: BTreeSet<String>,
@@ -56,9 +69,6 @@ pub struct Verdict {
     /// Whether the calls would be sequential on an engine where payments or a sender's nonces conflict.
     pub depends_on_engine: bool,
     pub accesses: Vec<Access>,
-    /// Whether anybody can repeat the call without a signature, a proof or other contracts as arguments.
-    #[serde(skip)]
-    pub is_plain: bool,
     /// Whether only a test harness has the function.
     pub test_code: bool,
     #[serde(flatten)]
@@ -78,8 +88,20 @@ pub struct Access {
 }
 
 impl Verdict {
-    pub(super) fn of_crowd(crowd: &Crowd<'_>, causes: &Causes<'_>) -> Self {
-        let mut figures = causes.figures(&crowd.times(), &crowd.dependencies());
+    pub(super) fn of_crowd(crowd: &Crowd<'_>, causes: &Causes<'_>, is_stated: bool) -> Self {
+        let times = crowd.times();
+        let shared = crowd.dependencies();
+        let apart = shared.without(|_, need| crowd.has_keys(need.place));
+        let has_keyed_waits = shared.iter().any(|(_, need)| crowd.has_keys(need.place));
+        // Calls that share no key all resemble the first one.
+        let times_apart = if has_keyed_waits { vec![times[0]; USERS] } else { times.clone() };
+        // No remedy helps against many payments to one person, and such a conflict must not hide the advice for a sum.
+        let is_personal = |place: Place| !is_stated && crowd.is_of_a_person(place);
+        let impersonal = shared.without(|_, need| is_personal(need.place));
+        let has_other_causes = speedup(&times, &impersonal) < PARALLEL;
+        let mut figures =
+            causes.figures(&times, if has_other_causes { &impersonal } else { &shared });
+        figures.speedup = Some(speedup(&times, &shared));
         let verdict = match figures.speedup.unwrap_or_default() {
             ..SEQUENTIAL => Kind::Sequential,
             // The first call may be so long that it limits the speed-up without any conflict.
@@ -88,73 +110,70 @@ impl Verdict {
             }
             _ => Kind::Parallel,
         };
-        let slot = HotVariable::slot_place;
-        let is_sharded =
-            |it: &HotVariable| crowd.shards(slot(it).unwrap_or(Place::Account(it.address))) > 1;
+        let place_of = |hot: &HotVariable| hot.slot_place().unwrap_or(Place::Account(hot.address));
+        let is_sharded = |hot: &HotVariable| crowd.shards(place_of(hot)) > 1;
         figures
             .bottlenecks
             .retain(|it| verdict < Kind::Parallel || !it.variables.iter().all(is_sharded));
-        for it in figures.bottlenecks.iter_mut().flat_map(|it| &mut it.variables) {
-            let has_key = slot(it).is_some_and(|it| !crowd.keys(it, causes).is_empty());
+        for hot in figures.bottlenecks.iter_mut().flat_map(|it| &mut it.variables) {
+            let place = place_of(hot);
             // Such a list is one for each item already.
-            it.remedy.take_if(|it| {
-                crowd.is_privileged() || crowd.works_once() || *it == Remedy::List && has_key
+            let has_own_list =
+                hot.remedy == Some(Remedy::List) && !crowd.keys(place, causes).is_empty();
+            hot.remedy.take_if(|_| {
+                crowd.is_setting() || crowd.works_once() || has_own_list || is_personal(place)
             });
         }
         Bottleneck::set_promises(&mut figures.bottlenecks);
 
         let [reads, writes] = &crowd.later;
         let hot = writes.intersection(reads).filter(|_| verdict < Kind::Parallel);
-        let keys = |it: &Place| {
-            if crowd.shards(*it) > 1 { BTreeSet::new() } else { crowd.keys(*it, causes) }
-        };
-        let per =
-            common(&hot.filter(|it| usize::from(crowd.shards(**it)) < USERS).map(keys).collect());
-        let mut payments =
-            writes.iter().filter(|it| matches!(it, Place::Balance(_)) && crowd.shards(**it) == 1);
-        let depends_on_engine = match verdict {
-            Kind::Sequential if per.is_empty() => false,
-            Kind::Sequential => {
-                crowd.is_privileged() || payments.any(|it| crowd.keys(*it, causes).is_empty())
-            }
-            _ => crowd.is_privileged() || payments.next().is_some(),
-        };
-        Self {
+        let mut conflicts = BTreeMap::<_, BTreeSet<_>>::new();
+        for place in hot.filter(|place| usize::from(crowd.shards(**place)) < USERS) {
+            let keys =
+                if crowd.shards(*place) > 1 { BTreeSet::new() } else { crowd.keys(*place, causes) };
+            conflicts.entry(plain_name(&causes.name(*place))).or_default().insert(keys);
+        }
+        let restricted = crowd.access() != sample::Access::Anybody;
+        let one_sender = crowd.access() == sample::Access::Owner || restricted && crowd.only_sets();
+        let mut found = Self {
             verdict,
             users: USERS,
             own: crowd.own_parameters(causes),
-            one_sender: crowd.is_privileged(),
-            across: &crowd.own_keys(causes) - &per,
-            per,
+            restricted,
+            one_sender,
+            is_setting: crowd.is_setting(),
+            speedup_apart: (!is_stated).then(|| speedup(&times_apart, &apart)),
+            conflicts,
             once: crowd.works_once(),
             confirmed: crowd.is_confirmed(),
-            depends_on_engine,
             figures,
             ..Self::default()
-        }
+        };
+        found.per = found.separating_keys().into_iter().flatten().cloned().collect();
+        found.across = &crowd.own_keys(causes) - &found.per;
+        let mut payments =
+            writes.iter().filter(|it| matches!(it, Place::Balance(_)) && crowd.shards(**it) == 1);
+        found.depends_on_engine = match verdict {
+            Kind::Sequential if found.per.is_empty() => false,
+            Kind::Sequential => one_sender || payments.any(|place| !crowd.has_keys(*place)),
+            _ => one_sender || payments.next().is_some(),
+        };
+        found
     }
 
-    /// Whether many users can call the function in one block.
+    /// Whether a block can have many calls of the function.
     pub const fn is_for_users(&self) -> bool {
-        !self.one_sender && !self.once
+        !self.is_setting && !self.once
     }
 
-    /// A recorded load of this function alone shows which keys its users really share.
-    pub(crate) fn yield_to(&mut self, load: &Figures) {
-        if self.verdict == Kind::Parallel
-            && !self.one_sender
-            && load.speedup.is_some_and(|it| it < SEQUENTIAL)
-        {
-            let hot = Vec::from_iter(load.bottlenecks.iter().flat_map(|it| &it.variables));
-            let keys = |hot: &&HotVariable| {
-                self.accesses.iter().find(|it| it.name == hot.name).map(|it| it.keys.clone())
-            };
-            self.per = common(&hot.iter().map(|it| keys(it).unwrap_or_default()).collect());
-            self.across = &self.across - &self.per;
-            self.own.retain(|it| !self.per.contains(it));
-            self.verdict = Kind::Sequential;
-            self.figures = load.clone();
-        }
+    /// The smallest sets of keys under which calls conflict. A global conflict gives only the empty set.
+    pub fn separating_keys(&self) -> Vec<&BTreeSet<String>> {
+        let all = BTreeSet::from_iter(self.conflicts.values().flatten());
+        let is_least = |keys: &&BTreeSet<String>| {
+            all.iter().all(|other| other == keys || !other.is_subset(keys))
+        };
+        all.iter().copied().filter(is_least).collect()
     }
 
     pub(super) fn add_repairs(&mut self, crowd: &Crowd<'_>) {
@@ -201,11 +220,4 @@ impl Verdict {
         let error = error.map(|it| format!(" ({it})")).unwrap_or_default();
         Self::unknown(&format!("Each recorded call reverts as a transaction of its own{error}."))
     }
-}
-
-/// The keys that separate all hot places, given those of each. None does if a place is global.
-fn common(places: &BTreeSet<BTreeSet<String>>) -> BTreeSet<String> {
-    let is_least =
-        |keys: &&BTreeSet<String>| places.iter().all(|it| it == *keys || !it.is_subset(keys));
-    places.iter().filter(is_least).flatten().cloned().collect()
 }

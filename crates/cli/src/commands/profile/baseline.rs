@@ -9,12 +9,13 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use warpline_analysis::layout::printable;
 use warpline_limits::FileLimit;
-use warpline_profile::{Figures, Kind, Summary, Verdict};
+use warpline_profile::{Figures, Kind, Rules, Summary, Traffic, plain_name};
 
 use super::words::{listed, variables};
 
-/// The second version has verdicts. A file without them keeps the first.
-const SCHEMAS: [&str; 2] = ["warpline.profile-baseline.v1", "warpline.profile-baseline.v2"];
+/// The second version has verdicts, and the third has their keys.
+const SCHEMAS: [&str; 3] = ["warpline.profile-baseline.v1", "warpline.profile-baseline.v2", SCHEMA];
+const SCHEMA: &str = "warpline.profile-baseline.v3";
 /// A file of 0.3.0 has drawn other shards for its users, which moves a speed-up by up to this much.
 const SHARD_PERCENT: u8 = 30;
 
@@ -22,6 +23,8 @@ const SHARD_PERCENT: u8 = 30;
 #[serde(deny_unknown_fields)]
 pub(super) struct Baseline {
     schema: String,
+    #[serde(default)]
+    rules: Option<String>,
     /// This and the next two members describe the recorded load, if it has enough users.
     speedup: Option<f64>,
     functions: BTreeSet<String>,
@@ -39,21 +42,63 @@ struct Function {
     name: String,
     speedup: f64,
     variables: BTreeSet<String>,
+    /// The speed-up if the calls share no key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    speedup_apart: Option<f64>,
+    /// The sets of keys under which calls conflict on each variable.
+    #[serde(default)]
+    conflicts: BTreeMap<String, BTreeSet<BTreeSet<String>>>,
 }
 
 impl Function {
-    /// Hides the differences from a file of 0.3.0 that stem from its method: it changed the users and arguments of a call.
-    fn align_with(&mut self, saved: &Self, verdict: &Verdict) {
-        if other_speedup(Some(self.speedup), Some(saved.speedup), SHARD_PERCENT).is_some() {
-            return;
-        }
-        if verdict.accesses.iter().any(|it| it.keys.contains("shard")) {
+    /// Describes this function as a file without keys has: with one figure, for which it has guessed what calls share.
+    fn without_keys(&mut self, saved: &Self, is_complete: bool) {
+        let is_keyed = |name: &String| {
+            self.conflicts
+                .get(&plain_name(name))
+                .is_some_and(|sets| sets.iter().all(|keys| !keys.is_empty()))
+        };
+        // 0.3.0 has also changed the users and the arguments of a call.
+        let may_differ = |name: &String| {
+            is_keyed(name) || !is_complete && (name.contains('[') || name.ends_with(".length"))
+        };
+        let certain = self.variables.iter().filter(|name| !may_differ(name));
+        let variables = certain
+            .chain(saved.variables.iter().filter(|name| may_differ(name)))
+            .cloned()
+            .collect();
+        self.variables = variables;
+        let apart = self.speedup_apart.take().unwrap_or(self.speedup);
+        self.speedup = saved.speedup.clamp(self.speedup, apart.max(self.speedup));
+        if !is_complete
+            && other_speedup(Some(self.speedup), Some(saved.speedup), SHARD_PERCENT).is_none()
+        {
             self.speedup = saved.speedup;
         }
-        let may_differ =
-            |name: &String| name.contains('[') || name.ends_with(".length") || !verdict.confirmed;
-        self.variables.retain(|it| !may_differ(it));
-        self.variables.extend(saved.variables.iter().filter(|it| may_differ(it)).cloned());
+        self.conflicts.clear();
+    }
+
+    /// The conflicts that `other` lacks. One that needs fewer or other shared keys is another conflict.
+    fn conflicts_beyond<'f>(
+        &'f self,
+        other: &'f Self,
+    ) -> impl Iterator<Item = (&'f String, &'f BTreeSet<String>)> {
+        let all = self
+            .conflicts
+            .iter()
+            .flat_map(|(name, sets)| sets.iter().map(move |keys| (name, keys)));
+        all.filter(|(name, keys)| {
+            !other.conflicts.get(*name).into_iter().flatten().any(|known| known.is_subset(keys))
+        })
+    }
+}
+
+fn describe((name, keys): (&String, &BTreeSet<String>)) -> String {
+    match keys.is_empty() {
+        true => format!("all calls conflict on {}", printable(name)),
+        false => {
+            format!("calls with one {} conflict on {}", printable(&listed(keys)), printable(name))
+        }
     }
 }
 
@@ -66,6 +111,8 @@ impl Baseline {
                     name: it.name.clone(),
                     speedup: it.figures.speedup?,
                     variables: hot(&it.figures).collect(),
+                    speedup_apart: it.speedup_apart,
+                    conflicts: it.conflicts.clone(),
                 })
             });
         let (speedup, verdicts) =
@@ -75,7 +122,8 @@ impl Baseline {
             "--save and --check need a load with enough users, or a verdict on a function that writes"
         );
         Ok(Self {
-            schema: SCHEMAS[usize::from(!verdicts.is_empty())].to_owned(),
+            schema: SCHEMA.to_owned(),
+            rules: Some(summary.rules.name.to_owned()),
             speedup,
             functions: summary
                 .headline
@@ -98,7 +146,7 @@ impl Baseline {
                 SCHEMAS.iter().any(|it| json["schema"] == *it),
                 "its schema is {}, but this program reads {}",
                 json["schema"],
-                SCHEMAS.join(" and ")
+                SCHEMAS.join(", ")
             );
             let file = Self::deserialize(json)?;
             ensure!(file.speedup.is_some() || !file.verdicts.is_empty(), "it has no `speedup`");
@@ -106,6 +154,18 @@ impl Baseline {
         };
         read().with_context(|| {
             format!("cannot read {}, which `warpline profile --save` writes", path.display())
+        })
+    }
+
+    /// The rules of this file. Those that the user has `named` must be the same.
+    pub(super) fn rules(&self, named: Option<Rules>) -> anyhow::Result<Rules> {
+        let saved = self.rules.as_deref().unwrap_or(Rules::ETHEREUM.name);
+        let is_same = |rules: &Rules| named.is_none_or(|named| named.name == rules.name);
+        Rules::named(saved).filter(is_same).with_context(|| {
+            format!(
+                "the file of --check has the rules `{}`: leave out --rules, or save it again",
+                printable(saved)
+            )
         })
     }
 
@@ -117,31 +177,29 @@ impl Baseline {
     pub(super) fn check(
         &self,
         summary: &Summary,
+        traffic: &Traffic,
         tolerance_percent: u8,
         only_regressions: bool,
     ) -> anyhow::Result<Vec<String>> {
         let mut now = Self::of(summary)?;
+        let has_keys = self.schema == SCHEMA;
+        // An earlier file may lack a function, or have it under the name of its harness.
         now.verdicts.retain(|function| {
-            let is_plain =
-                summary.verdicts.iter().any(|it| it.name == function.name && it.is_plain);
-            // A file of the first version says nothing about single functions.
-            self.complete
-                || self.function(&function.name).is_some()
-                || is_plain && !self.verdicts.is_empty()
+            let is_global = function.conflicts.values().flatten().any(BTreeSet::is_empty);
+            has_keys || self.function(&function.name).is_some() || self.complete && is_global
         });
-        for function in now.verdicts.iter_mut().filter(|_| !self.complete) {
-            let verdict = summary.verdicts.iter().find(|it| it.name == function.name);
-            if let Some((saved, verdict)) = self.function(&function.name).zip(verdict) {
-                function.align_with(saved, verdict);
+        for function in now.verdicts.iter_mut().filter(|_| !has_keys) {
+            if let Some(saved) = self.function(&function.name) {
+                function.without_keys(saved, self.complete);
             }
         }
         let mut all = match only_regressions {
-            true => now.regressions(self, summary, tolerance_percent),
+            true => now.regressions(self, summary, traffic, tolerance_percent),
             false => now.differences(self, tolerance_percent),
         };
-        let may_be_corrected = !all.is_empty() && !self.complete && !self.verdicts.is_empty();
+        let may_be_corrected = !all.is_empty() && !has_keys && !self.verdicts.is_empty();
         all.extend(may_be_corrected.then(|| {
-            "0.3.0 has written the file, so a difference can also be a corrected verdict".to_owned()
+            "an earlier release has written the file, so a difference can also be a corrected verdict".to_owned()
         }));
         Ok(all)
     }
@@ -150,14 +208,24 @@ impl Baseline {
         self.verdicts.iter().find(|it| it.name == name)
     }
 
-    fn regressions(&self, saved: &Self, summary: &Summary, tolerance_percent: u8) -> Vec<String> {
+    fn regressions(
+        &self,
+        saved: &Self,
+        summary: &Summary,
+        traffic: &Traffic,
+        tolerance_percent: u8,
+    ) -> Vec<String> {
+        let open = |variables: &BTreeSet<String>| {
+            BTreeSet::from_iter(variables.iter().filter(|name| !traffic.accepts(name)).cloned())
+        };
         let worse =
             |now: Option<f64>, before: Option<f64>, [hot, was_hot]: [&BTreeSet<String>; 2]| {
                 let change = other_speedup(now, before, tolerance_percent);
-                if now > before && change.is_some() {
+                let is_accepted = !hot.is_empty() && open(hot).is_empty();
+                if now > before && change.is_some() || is_accepted {
                     return Vec::new();
                 }
-                let [new, _] = other_variables(hot, was_hot);
+                let [new, _] = other_variables(&open(hot), was_hot);
                 change.into_iter().chain(new).collect()
             };
         let mut all = worse(self.speedup, saved.speedup, [&self.variables, &saved.variables]);
@@ -168,13 +236,21 @@ impl Baseline {
                 {
                     continue;
                 }
-                (Some(now), Some(before)) => worse(
-                    Some(now.speedup),
-                    Some(before.speedup),
-                    [&now.variables, &before.variables],
-                ),
-                (Some(now), None) if it.verdict < Kind::Parallel => {
-                    vec![format!("it is new, and waits for {}", listed(&now.variables))]
+                (Some(now), Some(before)) => {
+                    let mut found = worse(
+                        Some(now.speedup),
+                        Some(before.speedup),
+                        [&now.variables, &before.variables],
+                    );
+                    let new =
+                        now.conflicts_beyond(before).filter(|(name, _)| !traffic.accepts(name));
+                    found.extend(new.map(describe));
+                    found
+                }
+                (Some(now), None)
+                    if it.verdict < Kind::Parallel && !open(&now.variables).is_empty() =>
+                {
+                    vec![format!("it is new, and waits for {}", listed(open(&now.variables)))]
                 }
                 (None, Some(_)) if it.verdict > Kind::ReadOnly => {
                     vec!["it has no verdict any more".to_owned()]
@@ -208,7 +284,11 @@ impl Baseline {
                 tolerance_percent,
             );
             let variables = now.zip(before).into_iter().flat_map(|(now, before)| {
-                other_variables(&now.variables, &before.variables).concat()
+                let gone = before
+                    .conflicts_beyond(now)
+                    .map(|gone| format!("it no longer holds that {}", describe(gone)));
+                let conflicts = now.conflicts_beyond(before).map(describe).chain(gone).collect();
+                [other_variables(&now.variables, &before.variables).concat(), conflicts].concat()
             });
             all.extend(
                 speedup.into_iter().chain(variables).map(|it| format!("{}: {it}", printable(name))),
@@ -237,7 +317,7 @@ fn other_variables(now: &BTreeSet<String>, saved: &BTreeSet<String>) -> [Vec<Str
     let (mut new, mut gone) =
         (Vec::from_iter(now.difference(saved)), Vec::from_iter(saved.difference(now)));
     new.retain(|name| {
-        let replaced = gone.iter().position(|it| without_keys(it) == without_keys(name));
+        let replaced = gone.iter().position(|it| plain_name(it) == plain_name(name));
         replaced.map(|at| gone.remove(at)).is_none()
     });
     let new = new.into_iter().map(|it| format!("{} is a new hot variable", printable(it)));
@@ -245,24 +325,6 @@ fn other_variables(now: &BTreeSet<String>, saved: &BTreeSet<String>) -> [Vec<Str
         new.collect(),
         gone.into_iter().map(|it| format!("{} is no longer hot", printable(it))).collect(),
     ]
-}
-
-/// The parts of a name, without the keys that have digits. A slot's number is kept unless it is computed.
-pub(super) fn without_keys(name: &str) -> Vec<&str> {
-    const MAX_DIGITS: usize = 3;
-    let parts =
-        name.split(['[', ']']).enumerate().map(|(at, part)| match part.split_once(" slot ") {
-            _ if at % 2 == 1
-                && part
-                    .trim_start_matches(['"', '-'])
-                    .starts_with(|it: char| it.is_ascii_digit()) =>
-            {
-                ""
-            }
-            Some((contract, number)) if number.len() > MAX_DIGITS => contract,
-            _ => part,
-        });
-    parts.collect()
 }
 
 #[cfg(test)]

@@ -1,14 +1,24 @@
 //! Prints loads and verdicts with all their variables.
 
-use std::io;
+use std::{fmt::Display, io};
 
 use warpline_profile::{Calls, Figures, Kind, Load, Mix, Price, Summary, Verdict};
-use warpline_savings::{Bottleneck, CONFLICT_CORES as CORES};
+use warpline_savings::{Bottleneck, CONFLICT_CORES as CORES, Remedy};
 use warpline_terminal::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted};
 
-use super::words::{self, MAX_LISTED, RULES, grouped, listed};
+use super::words::{self, MAX_LISTED, grouped, listed};
+
+/// Prints lines that fit a review.
+struct Lines<'p>(&'p Printer);
+
+impl Lines<'_> {
+    fn line(&self, line: impl Display) -> io::Result<()> {
+        words::wrapped(line, 4).iter().try_for_each(|part| self.0.line(part))
+    }
+}
 
 pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
+    let printer = &Lines(printer);
     let has_load = summary.deployments.iter().any(|it| it.figures.speedup.is_some());
     let has_verdict = summary.verdicts.iter().any(|it| it.figures.speedup.is_some());
     if has_load || !has_verdict && summary.tests.is_none() {
@@ -26,6 +36,7 @@ pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
             format_args!("Too few users to judge the calls as they are: {load}."),
         ))?;
     }
+    words::traffic(summary).iter().try_for_each(|line| printer.line(line))?;
     if has_verdict {
         printer.line(format_args!(
             "If many users call one function in a block, on {CORES} cores against one:"
@@ -42,12 +53,12 @@ pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
         ))?;
     }
     if has_load || has_verdict {
-        printer.line(Styled(FAINT, RULES))?;
+        printer.line(Styled(FAINT, words::rules(&summary.rules)))?;
     }
     summary.notes.iter().try_for_each(|note| printer.line(note))
 }
 
-fn load(load: &Load, printer: &Printer) -> io::Result<()> {
+fn load(load: &Load, printer: &Lines<'_>) -> io::Result<()> {
     let size = format!("{} by {}", counted(load.transactions, "call"), counted(load.users, "user"));
     let too_few = Styled(BAD, "Too few users to judge");
     printer.line(match load.figures.speedup {
@@ -63,15 +74,16 @@ fn load(load: &Load, printer: &Printer) -> io::Result<()> {
             format!("{too_few}: {size}. Let {CORES} or more accounts call the same deployment.")
         }
     })?;
-    figures(&load.figures, printer)?;
+    figures(&load.figures, "", printer)?;
     calls("Counted", &load.functions, printer)
 }
 
-fn calls(title: &str, calls: &[Calls], printer: &Printer) -> io::Result<()> {
+fn calls(title: &str, calls: &[Calls], printer: &Lines<'_>) -> io::Result<()> {
     faint(title, calls.iter().map(|it| format!("{} ({})", it.name, it.transactions)), printer)
 }
 
-fn figures(figures: &Figures, printer: &Printer) -> io::Result<()> {
+/// `condition` limits the promises.
+fn figures(figures: &Figures, condition: &str, printer: &Lines<'_>) -> io::Result<()> {
     for (at, set) in figures.bottlenecks.iter().take(MAX_LISTED).enumerate() {
         let what = match set.variables.len() {
             1 => "this conflict".to_owned(),
@@ -82,10 +94,14 @@ fn figures(figures: &Figures, printer: &Printer) -> io::Result<()> {
             (None, _, 0) => printer.line("These users share:")?,
             (None, ..) => {}
             (_, Some(promise), 0) => {
-                printer.line(format_args!("Remove {what} to reach {promise:.1}x:"))?
+                printer.line(format_args!("Remove {what} to reach {promise:.1}x{condition}:"))?
             }
-            (_, Some(promise), _) => {
-                printer.line(format_args!("Then remove {what} to reach {promise:.1}x:"))?
+            (_, Some(promise), _) => printer
+                .line(format_args!("Then remove {what} to reach {promise:.1}x{condition}:"))?,
+            (_, None, 0)
+                if set.variables.iter().all(|hot| hot.remedy != Some(Remedy::Redesign)) =>
+            {
+                printer.line("Conflicts without a promise:")?
             }
             (_, None, 0) => printer.line("No gain without another design:")?,
             (_, None, _) => printer.line("Further conflicts, without a promise:")?,
@@ -103,7 +119,7 @@ fn figures(figures: &Figures, printer: &Printer) -> io::Result<()> {
 }
 
 /// Each advice follows the variables that it applies to.
-fn variables(set: &Bottleneck, prices: &[Price], printer: &Printer) -> io::Result<()> {
+fn variables(set: &Bottleneck, prices: &[Price], printer: &Lines<'_>) -> io::Result<()> {
     for (remedy, variables) in grouped(&set.variables, |it| it.remedy) {
         for it in variables.iter().take(MAX_LISTED) {
             printer.line(format_args!(
@@ -119,18 +135,19 @@ fn variables(set: &Bottleneck, prices: &[Price], printer: &Printer) -> io::Resul
         let prices =
             prices.iter().filter(|price| variables.iter().any(|it| it.name == price.variable));
         ends.chain(words::price(&Vec::from_iter(prices)))
+            .chain(words::owners(variables.iter().copied()))
             .chain(words::repaired(variables.iter().copied()))
             .try_for_each(|it| printer.line(format_args!("  {it}")))?;
     }
     Ok(())
 }
 
-fn verdicts(all: &[Verdict], printer: &Printer) -> io::Result<()> {
+fn verdicts(all: &[Verdict], printer: &Lines<'_>) -> io::Result<()> {
     let title = |it: &Verdict, style| {
         let gas = it.gas.unwrap_or_default();
         let engine = if it.depends_on_engine { "; sequential on Sei" } else { "" };
         let repairs = words::with_repairs(&it.figures);
-        let speedup = Styled(style, format!("{:.1}x", it.figures.speedup.unwrap_or_default()));
+        let speedup = Styled(style, words::speedup(it));
         printer.line(format_args!(
             "{speedup} {}{}",
             Styled(STRONG, &it.name),
@@ -138,12 +155,13 @@ fn verdicts(all: &[Verdict], printer: &Printer) -> io::Result<()> {
         ))
     };
     let causes = |it: &&Verdict| {
-        Vec::from_iter(words::variables(&it.figures).map(|it| (it.name.clone(), it.remedy)))
+        let variables = words::variables(&it.figures).map(|it| (it.name.clone(), it.remedy));
+        (Vec::from_iter(variables), words::condition(it))
     };
     for (_, same) in grouped(all.iter().filter(|it| it.verdict < Kind::Parallel), causes) {
         printer.line("")?;
         same.iter().try_for_each(|it| title(it, BAD))?;
-        figures(&merged(&same), printer)?;
+        figures(&merged(&same), &words::condition(same[0]), printer)?;
     }
     for (at, verdict) in all.iter().filter(|it| it.verdict == Kind::Parallel).enumerate() {
         if at == 0 {
@@ -173,7 +191,7 @@ fn merged(same: &[&Verdict]) -> Figures {
 }
 
 /// Shows only the mixes that slow down a parallel function.
-fn mixes(summary: &Summary, printer: &Printer) -> io::Result<()> {
+fn mixes(summary: &Summary, printer: &Lines<'_>) -> io::Result<()> {
     let is_parallel = |name: &String| {
         summary.verdicts.iter().any(|it| it.name == *name && it.verdict == Kind::Parallel)
     };
@@ -191,7 +209,7 @@ fn mixes(summary: &Summary, printer: &Printer) -> io::Result<()> {
     more(all.len()).map_or(Ok(()), |it| printer.line(it))
 }
 
-fn without_figures(all: &[Verdict], printer: &Printer) -> io::Result<()> {
+fn without_figures(all: &[Verdict], printer: &Lines<'_>) -> io::Result<()> {
     let unknown = grouped(all.iter().filter(|it| it.reason.is_some()), |it| it.reason.as_deref());
     if !unknown.is_empty() {
         printer.line(
@@ -209,7 +227,7 @@ fn without_figures(all: &[Verdict], printer: &Printer) -> io::Result<()> {
     faint("Never called", untested.map(|it| &it.name), printer)
 }
 
-fn faint(title: &str, items: impl Iterator<Item: ToString>, printer: &Printer) -> io::Result<()> {
+fn faint(title: &str, items: impl Iterator<Item: ToString>, printer: &Lines<'_>) -> io::Result<()> {
     let list = listed(items);
     if list.is_empty() {
         Ok(())

@@ -251,6 +251,7 @@ impl Project {
             abis.read(path)
                 .with_context(|| format!("cannot read the artefacts in {}", path.display()))?;
         }
+        abis.name_harnesses_after_their_contracts();
         Ok(abis)
     }
 }

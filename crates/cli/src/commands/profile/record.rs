@@ -7,7 +7,8 @@ use clap::Parser;
 use tokio::process::Command;
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_node::service::Listening;
-use warpline_profile::Recording;
+use warpline_profile::{Recording, Rules};
+use warpline_replay::ask;
 
 use super::{
     forge,
@@ -24,8 +25,6 @@ use crate::{
 };
 
 const NODE: &str = "--quiet --accounts 64 --auto-impersonate";
-/// Under Amsterdam, the deployment of 20 KB of code exceeds the usual gas limit of a block.
-const AMSTERDAM_GAS_LIMIT: u64 = 200_000_000;
 /// A running node with more blocks is probably a public chain, or a fork of one.
 const MAX_BLOCKS: u64 = 200_000;
 
@@ -44,7 +43,6 @@ pub(super) fn of_command(
     const NO_PORT: &str = "cannot start the profile's node: stop the node that has its port, or profile that one with --rpc";
     let options = [NODE, run.node].into_iter().chain(options.iter().map(String::as_str));
     let NodeOptions { args } = NodeOptions::parse_from(options.flat_map(str::split_whitespace));
-    let args = args.with_gas_limit_of_amsterdam(AMSTERDAM_GAS_LIMIT);
     dev::run_with(&args, |chain, config, announce| {
         let failure = Cell::new(None);
         let accounts = config.sequencer.as_ref().and_then(|it| it.dev.clone());
@@ -90,6 +88,14 @@ async fn execute(run: &Run, url: &str) -> anyhow::Result<Option<String>> {
         format!("cannot start `{}`: install it, or add its folder to PATH", words[0])
     })?;
     Ok((!status.success()).then(|| format!("`{}` has failed ({status})", run.name())))
+}
+
+/// Warpline's rules for the chain of a `warpline node`. A development node stands in for any chain, and has another name.
+pub(super) fn rules_of_node(url: &str, node: &NodeArgs) -> anyhow::Result<Rules> {
+    let rpc = remote::connect(url, &node.link())?;
+    let version = ask::<String>(&rpc, "web3_clientVersion", serde_json::json!([]));
+    let is_warpline = version.is_ok_and(|version| version.starts_with("warpline/"));
+    Ok(if is_warpline { Rules::WARPLINE } else { Rules::ETHEREUM })
 }
 
 /// Downloads the blocks of a node, and checks that they give their receipts.

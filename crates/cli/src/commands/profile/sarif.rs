@@ -4,10 +4,10 @@ use std::{env, path::Path};
 
 use alloy_primitives::keccak256;
 use serde_json::{Value, json};
-use warpline_profile::{Figures, Kind, Summary};
+use warpline_profile::{Figures, Kind, Summary, Traffic, plain_name};
 use warpline_savings::HotVariable;
 
-use super::{baseline::without_keys, words};
+use super::words;
 
 /// The id, the level and the description. The second one is for a verdict with keys.
 const RULES: [(&str, &str, &str); 2] = [
@@ -16,18 +16,27 @@ const RULES: [(&str, &str, &str); 2] = [
 ];
 
 /// A finding without a line stands on `config`, the project's configuration file.
-pub(super) fn of(summary: &Summary, config: Option<&str>) -> Value {
+pub(super) fn of(summary: &Summary, traffic: &Traffic, config: Option<&str>) -> Value {
     let mut results = Vec::new();
     for load in summary.deployments.iter().filter(|it| it.figures.speedup.is_some()) {
         let name = words::listed(load.functions.iter().map(|it| &it.name));
-        results.extend(findings(&name, "as recorded", 0, &load.figures, config));
+        let verdict = format!("{:.1}x, as recorded", load.figures.speedup.unwrap_or_default());
+        results.extend(findings(&name, &verdict, 0, &load.figures, traffic, config));
     }
     let slow = summary.verdicts.iter().filter(|it| it.verdict < Kind::Parallel);
     for it in slow.filter(|it| it.is_for_users() && !it.test_code) {
-        let rule = usize::from(!it.per.is_empty());
-        results.extend(findings(&it.name, &words::verdict(it), rule, &it.figures, config));
+        let is_open = !it.per.is_empty() && it.speedup_apart.is_some();
+        let verdict = format!("{}, {}", words::speedup(it), words::verdict(it));
+        results.extend(findings(
+            &it.name,
+            &verdict,
+            usize::from(is_open),
+            &it.figures,
+            traffic,
+            config,
+        ));
     }
-    let rules = RULES.map(|(id, _, text)| json!({ "id": id, "shortDescription": { "text": text }, "help": { "text": words::RULES } }));
+    let rules = RULES.map(|(id, _, text)| json!({ "id": id, "shortDescription": { "text": text }, "help": { "text": words::rules(&summary.rules) } }));
     let driver =
         json!({ "name": "warpline", "version": env!("CARGO_PKG_VERSION"), "rules": rules });
     json!({
@@ -42,16 +51,16 @@ fn findings(
     verdict: &str,
     rule: usize,
     figures: &Figures,
+    traffic: &Traffic,
     config: Option<&str>,
 ) -> Vec<Value> {
-    let speedup = figures.speedup.unwrap_or_default();
     let finding = |it: &HotVariable| {
-        let mut text = vec![format!("{name} waits for {}: {speedup:.1}x, {verdict}.", it.name)];
+        let mut text = vec![format!("{name} waits for {}: {verdict}.", it.name)];
         if let Some(price) = figures.prices.iter().find(|price| price.variable == it.name) {
             text.push(price.remedy.advice().to_owned());
             text.extend(words::price(&[price]));
         }
-        text.extend(words::repaired([it]));
+        text.extend(words::owners([it]).into_iter().chain(words::repaired([it])));
         // Brackets would start a link.
         let text = text.join(" ").replace('\\', "\\\\").replace('[', "\\[").replace(']', "\\]");
         let line = it.lines.last().map(|it| (&*it.file, it.line)).or(config.zip(Some(1)));
@@ -59,7 +68,7 @@ fn findings(
             let place = json!({ "artifactLocation": { "uri": uri(file) }, "region": { "startLine": line } });
             json!({ "physicalLocation": place })
         });
-        let hash = keccak256(format!("{name} {}", without_keys(&it.name).concat()));
+        let hash = keccak256(format!("{name} {}", plain_name(&it.name).replace(['[', ']'], "")));
         json!({
             "ruleId": RULES[rule].0,
             "level": RULES[rule].1,
@@ -68,7 +77,7 @@ fn findings(
             "partialFingerprints": { "variable/v1": hash },
         })
     };
-    words::variables(figures).map(finding).collect()
+    words::variables(figures).filter(|hot| !traffic.accepts(&hot.name)).map(finding).collect()
 }
 
 /// The path from the root of the repository, in which the project may be a folder.

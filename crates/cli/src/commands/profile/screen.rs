@@ -6,7 +6,7 @@ use warpline_profile::{Figures, Kind, Load, Summary, Verdict};
 use warpline_savings::CONFLICT_CORES as CORES;
 use warpline_terminal::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted};
 
-use super::words::{self, RULES, first, grouped};
+use super::words::{self, first, grouped, wrapped};
 
 /// `--save` and `--check` add one.
 const MAX_LINES: usize = 39;
@@ -14,24 +14,39 @@ const MAX_LOADS: usize = 2;
 const MAX_REMEDIES: usize = 3;
 const MAX_NOTES: usize = 4;
 /// A longer name moves the rest of its row.
-const MAX_NAME: usize = 44;
+const MAX_NAME: usize = 32;
+/// The columns of the speed-up, and those before the name.
+const SPEEDUP_WIDTH: usize = 9;
+const NAME_START: usize = SPEEDUP_WIDTH + 14;
 
 pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
     let is_row = |it: &&Verdict| {
         !it.test_code && (it.verdict <= Kind::Parallel || it.verdict == Kind::Unknown)
     };
     let mut rows = Vec::from_iter(summary.verdicts.iter().filter(is_row));
-    rows.sort_by_key(|it| (!it.is_for_users(), it.verdict, !it.per.is_empty(), Reverse(it.gas)));
+    rows.sort_by_key(|it| {
+        (!it.is_for_users(), it.one_sender, it.verdict, !it.per.is_empty(), Reverse(it.gas))
+    });
     let width = rows.iter().map(|it| it.name.len()).filter(|it| *it <= MAX_NAME).max().unwrap_or(0);
 
-    let mut lines = Vec::from_iter(summary.deployments.iter().take(MAX_LOADS).map(load));
-    lines
+    let mut start = Vec::from_iter(summary.deployments.iter().take(MAX_LOADS).map(load));
+    start.extend(words::traffic(summary));
+    start
         .push(format!("If many users call one function in a block, on {CORES} cores against one:"));
-    let mut end = remedies(&rows);
-    end.extend(footer(summary, &rows));
-    let room = MAX_LINES - lines.len() - end.len();
-    let (shown, others) = rows.split_at(if rows.len() > room { room - 1 } else { rows.len() });
-    lines.extend(shown.iter().map(|it| row(it, width)));
+    let mut lines = Vec::from_iter(start.iter().flat_map(|line| wrapped(line, 2)));
+    let end = remedies(&rows).into_iter().chain(footer(summary, &rows));
+    let end = Vec::from_iter(end.flat_map(|line| wrapped(line, 4)));
+    let room = MAX_LINES.saturating_sub(end.len());
+    let mut others = &rows[..];
+    while let [next, rest @ ..] = others {
+        let row = wrapped(row(next, width), NAME_START + 2);
+        // The count of the others needs a line.
+        if lines.len() + row.len() + usize::from(!rest.is_empty()) > room {
+            break;
+        }
+        lines.extend(row);
+        others = rest;
+    }
     if !others.is_empty() {
         let slow =
             others.iter().filter(|it| it.is_for_users() && it.verdict < Kind::Parallel).count();
@@ -60,9 +75,9 @@ fn load(it: &Load) -> String {
 
 fn row(it: &Verdict, width: usize) -> String {
     let name = Styled(STRONG, format!("{:width$}", it.name));
-    let Some((speedup, gas)) = it.figures.speedup.zip(it.gas) else {
+    let Some(gas) = it.gas else {
         return format!(
-            "{:17}  {name}  no verdict. {}",
+            "{:NAME_START$}{name}  no verdict. {}",
             "",
             it.reason.as_deref().unwrap_or_default()
         );
@@ -71,10 +86,14 @@ fn row(it: &Verdict, width: usize) -> String {
     let (style, cause) = match it.verdict {
         _ if !it.is_for_users() => (FAINT, String::new()),
         Kind::Parallel => (GOOD, String::new()),
+        _ if !it.per.is_empty() && it.speedup_apart.is_some() => {
+            (STRONG, cause(&it.figures, has_keys))
+        }
         _ => (BAD, cause(&it.figures, has_keys)),
     };
     let mark = if it.depends_on_engine { '*' } else { ' ' };
-    let speedup = Styled(style, format!("{speedup:.1}x{mark}"));
+    let speedup =
+        Styled(style, format!("{:>SPEEDUP_WIDTH$}", format!("{}{mark}", words::speedup(it))));
     let repairs = if cause.is_empty() { String::new() } else { words::with_repairs(&it.figures) };
     format!("{speedup}{gas:>8} gas  {name}  {}{cause}{repairs}", words::verdict(it))
 }
@@ -88,7 +107,13 @@ fn cause(figures: &Figures, has_keys: impl Fn(&str) -> bool) -> String {
         .lines
         .last()
         .map(|it| format!(" ({}:{})", it.file.rsplit('/').next().unwrap_or_default(), it.line));
-    let main = format!("{}{}", main.name, Styled(FAINT, line.unwrap_or_default()));
+    let owner = main.owner.as_ref().map(|owner| format!(" in the dependency {owner}"));
+    let main = format!(
+        "{}{}{}",
+        main.name,
+        owner.unwrap_or_default(),
+        Styled(FAINT, line.unwrap_or_default())
+    );
     format!(": {}", first(1, [&main].into_iter().chain(others.iter().map(|it| &it.name))))
 }
 
@@ -96,7 +121,7 @@ fn remedies(rows: &[&Verdict]) -> Vec<String> {
     let slow = rows.iter().filter(|it| it.verdict < Kind::Parallel);
     let promises = slow.clone().filter_map(|it| {
         let promise = it.figures.bottlenecks.iter().rev().find_map(|set| set.promise)?;
-        Some(format!("{} {promise:.1}x", it.name))
+        Some(format!("{} {promise:.1}x{}", it.name, words::condition(it)))
     });
     let kinds = grouped(slow.clone().flat_map(|it| &it.figures.prices), |it| it.remedy);
     if kinds.is_empty() {
@@ -120,7 +145,10 @@ fn remedies(rows: &[&Verdict]) -> Vec<String> {
 }
 
 fn footer(summary: &Summary, rows: &[&Verdict]) -> Vec<String> {
-    let mut lines = vec![RULES.to_owned()];
+    let mut lines = vec![words::rules(&summary.rules)];
+    if rows.iter().any(|row| words::speedup(row).contains('-')) {
+        lines.push("A range runs from calls that share all keys to calls that share none. State your traffic with --propose.".to_owned());
+    }
     if rows.iter().any(|it| it.depends_on_engine) {
         lines.push("* Sequential where payments and nonces conflict, as on Sei.".to_owned());
     }

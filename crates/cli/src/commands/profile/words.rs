@@ -1,30 +1,80 @@
 //! The phrases that the outputs of a profile have in common.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, fmt::Display};
 
-use warpline_profile::{Figures, Kind, Price, Verdict};
+use warpline_profile::{Figures, Kind, Price, Rules, Summary, Verdict, plain_name};
 use warpline_savings::HotVariable;
 
 /// The text only counts further entries of a list.
 pub(super) const MAX_LISTED: usize = 8;
-pub(super) const RULES: &str =
-    "Rules: Ethereum's gas; payments commute, and a sender's nonce causes no conflict.";
+const MAX_COLUMNS: usize = 120;
+
+pub(super) fn rules(rules: &Rules) -> String {
+    format!("Rules: {}. {}", rules.name, rules.text)
+}
+
+pub(super) fn traffic(summary: &Summary) -> Option<String> {
+    summary.traffic_speedup.map(|speedup| {
+        format!(
+            "The stated traffic runs {speedup:.1}x as fast on {} cores as on one.",
+            summary.cores
+        )
+    })
+}
+
+/// Breaks a line that is too long for a review. Its further parts get `indent` spaces.
+pub(super) fn wrapped(line: impl Display, indent: usize) -> Vec<String> {
+    let indent = " ".repeat(indent);
+    let options = textwrap::Options::new(MAX_COLUMNS)
+        .subsequent_indent(&indent)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
+    let line = line.to_string();
+    line.split('\n').flat_map(|line| textwrap::wrap(line, &options)).map(String::from).collect()
+}
+
+/// Such as `8.0x`, or `1.0-8.0x` if the speed-up depends on the traffic.
+pub(super) fn speedup(verdict: &Verdict) -> String {
+    let shared = format!("{:.1}", verdict.figures.speedup.unwrap_or_default());
+    let apart =
+        verdict.speedup_apart.map(|apart| format!("{apart:.1}")).filter(|apart| *apart != shared);
+    apart.map_or_else(|| format!("{shared}x"), |apart| format!("{shared}-{apart}x"))
+}
+
+fn keys<'k>(all: impl IntoIterator<Item = &'k String>, between: &str) -> String {
+    let names = all.into_iter().map(|key| key.rsplit('.').next().unwrap_or(key));
+    Vec::from_iter(BTreeSet::from_iter(names)).join(between)
+}
 
 /// Such as "sequential for one pool, parallel across them".
 pub(super) fn verdict(it: &Verdict) -> String {
-    let keys = |all: &BTreeSet<String>, between| {
-        let names = all.iter().map(|it| it.rsplit('.').next().unwrap_or(it));
-        Vec::from_iter(BTreeSet::from_iter(names)).join(between)
-    };
     let kind = if it.verdict == Kind::Sequential { "sequential" } else { "limited" };
+    let sets = BTreeSet::from_iter(it.separating_keys().into_iter().map(|set| keys(set, " and ")));
+    let sets = Vec::from_iter(sets).join(" or one ");
     let text = match it.verdict {
         _ if it.once => "only the first call of a block has an effect".to_owned(),
         Kind::Parallel if it.across.is_empty() => "parallel".to_owned(),
         Kind::Parallel => format!("parallel, each with its own {}", keys(&it.across, ", ")),
         _ if it.per.is_empty() => kind.to_owned(),
-        _ => format!("{kind} for one {}, parallel across them", keys(&it.per, " and ")),
+        _ if it.speedup_apart.is_none() => format!("{kind}, because the calls share one {sets}"),
+        _ => format!("{kind} for one {sets}, parallel across them"),
     };
-    if it.one_sender { format!("administrator, {text}") } else { text }
+    if it.restricted { format!("restricted, {text}") } else { text }
+}
+
+/// Such as " if calls differ in to". A promise leaves out the conflicts on other people's slots.
+pub(super) fn condition(verdict: &Verdict) -> String {
+    let advised = BTreeSet::from_iter(variables(&verdict.figures).map(|hot| plain_name(&hot.name)));
+    let others = verdict.conflicts.iter().filter(|(name, _)| !advised.contains(*name));
+    let keys = keys(others.flat_map(|(_, sets)| sets).flatten(), " and ");
+    if keys.is_empty() { keys } else { format!(" if calls differ in {keys}") }
+}
+
+/// Says which dependencies cause conflicts that the team cannot remove.
+pub(super) fn owners<'v>(variables: impl IntoIterator<Item = &'v HotVariable>) -> Option<String> {
+    let owners =
+        first(2, BTreeSet::from_iter(variables.into_iter().filter_map(|hot| hot.owner.as_ref())));
+    (!owners.is_empty())
+        .then(|| format!("The conflict is in {owners}, which is a dependency or a mock."))
 }
 
 pub(super) fn variables(figures: &Figures) -> impl Iterator<Item = &HotVariable> {

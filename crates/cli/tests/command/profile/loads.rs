@@ -26,7 +26,7 @@ fn call(dev: &Dev, from: &Value, to: &Value, argument: Option<&str>) {
 }
 
 fn figures(found: &Value) -> Value {
-    json!([found["transactions"], found["users"], found["speedup_without_repairs"]])
+    json!([found["transactions"], found["users"], found["speedup"]])
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn one_repeated_call_agrees_with_the_engine_on_many() {
                 }
             })
         });
-        let [repeated, real] = [&one["verdicts"][0]["speedup"], &many["speedup_without_repairs"]]
+        let [repeated, real] = [&one["verdicts"][0]["speedup"], &many["speedup"]]
             .map(|speedup| speedup.as_f64().unwrap());
         assert!((repeated / real - 1.0).abs() < 0.25, "{code}: {repeated} and {real}");
     }

@@ -14,7 +14,7 @@ use crate::{inputs::folder, stderr, stdout, warpline};
 const EXAMPLE: &str = "examples/profile";
 
 /// A copy of a project, and a cache beside it.
-struct Project([TempDir; 2]);
+pub(super) struct Project([TempDir; 2]);
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -30,7 +30,7 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, String> {
 }
 
 impl Project {
-    fn new(source: &str) -> Self {
+    pub(super) fn new(source: &str) -> Self {
         let project = Self([folder(&[]), folder(&[])]);
         for (name, text) in files(&root().join(source)) {
             let path = project.0[0].path().join(name);
@@ -40,14 +40,18 @@ impl Project {
         project
     }
 
-    fn edit(&self, file: &str, old: &str, new: &str) {
-        let path = self.0[0].path().join(file);
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.0[0].path().join(file)
+    }
+
+    pub(super) fn edit(&self, file: &str, old: &str, new: &str) {
+        let path = self.path(file);
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains(old));
         fs::write(path, text.replace(old, new)).unwrap();
     }
 
-    fn profile(&self, options: &[&str]) -> assert_cmd::assert::Assert {
+    pub(super) fn profile(&self, options: &[&str]) -> assert_cmd::assert::Assert {
         let forge = crate::tools::foundry("forge");
         let (before, mut command) = (files(self.0[0].path()), warpline());
         command.env(
@@ -59,13 +63,13 @@ impl Project {
             .env("XDG_CACHE_HOME", self.0[1].path());
         let done = command.current_dir(self.0[0].path()).arg("profile").args(options).assert();
         assert!(
-            options == ["--save"] || files(self.0[0].path()) == before,
+            matches!(options, ["--save" | "--propose", ..]) || files(self.0[0].path()) == before,
             "the project has changed"
         );
         done
     }
 
-    fn json(&self, options: &[&str]) -> Value {
+    pub(super) fn json(&self, options: &[&str]) -> Value {
         crate::json(&self.profile(&[&["--json", "-"], options].concat()).success())
     }
 }
@@ -133,7 +137,8 @@ fn a_profile_of_tests_judges_each_function_and_keeps_its_interface() {
     assert!(found.to_string().contains(r#""getters":["Keys.claims"]"#));
     project.profile(&["--save"]).success();
     let screen = stdout(&project.profile(&["--check"]).success());
-    assert!(screen.lines().count() == 40 && screen.contains("gas more in a call"), "{screen}");
+    assert!(screen.lines().count() <= 40 && screen.contains("gas more in a call"), "{screen}");
+    assert!(screen.lines().all(|line| line.chars().count() <= 120), "{screen}");
     project.edit("src/Users.sol", "x * rate;", "x * rate++;");
     assert!(
         stderr(&project.profile(&["--check", "--regressions"]).code(1))
@@ -144,7 +149,13 @@ fn a_profile_of_tests_judges_each_function_and_keeps_its_interface() {
         serde_json::from_str(&files(project.0[0].path())[Path::new("warpline-profile.json")])
             .unwrap();
     let mut interface = warpline_testkit::Interface::default();
-    [found, saved].iter().for_each(|it| interface.add_json(it["schema"].as_str().unwrap(), it));
+    for mut document in [found, saved] {
+        // The members of `conflicts` are the project's variables.
+        for verdict in document["verdicts"].as_array_mut().unwrap() {
+            verdict["conflicts"].as_object_mut().unwrap().clear();
+        }
+        interface.add_json(document["schema"].as_str().unwrap(), &document);
+    }
     interface.check("reports/profile-of-tests");
 }
 
@@ -180,16 +191,77 @@ fn an_improvement_is_no_regression() {
 
 #[test]
 #[ignore = "needs forge"]
+fn a_sum_that_loses_its_key_is_a_regression() {
+    let project = Project::new("crates/cli/tests/profiled");
+    project.profile(&["--save", "--only", "stake"]).success();
+    project.edit("src/Users.sol", "pools[pool] += x;", "pools[1] += x;");
+    let error = stderr(&project.profile(&["--check", "--regressions", "--only", "stake"]).code(1));
+    assert!(error.contains("all calls conflict on Market.pools[]"), "{error}");
+    let other_rules = stderr(&project.profile(&["--check", "--rules", "sei"]).code(2));
+    assert!(other_rules.contains("has the rules `ethereum`"), "{other_rules}");
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn a_dependency_gets_no_promise_and_a_callback_of_the_test_does_not_count() {
+    let project = Project::new(EXAMPLE);
+    let files = [
+        ("lib/book/Book.sol", "contract Book { uint all; function note() external { all++; } }"),
+        (
+            "src/Desk.sol",
+            r#"import "../lib/book/Book.sol";
+            interface Hook { function hook() external; }
+            contract Desk {
+                Book book = new Book();
+                mapping(address => uint) own;
+                function book_() external {
+                    book.note();
+                }
+                function call(Hook hook) external { own[msg.sender]++; hook.hook(); }
+            }"#,
+        ),
+        (
+            "test/Desk.t.sol",
+            r#"import "../src/Desk.sol";
+            contract Tested is Hook {
+                uint hooks;
+                function hook() external { hooks++; }
+                function test() external { Desk desk = new Desk(); desk.book_(); desk.call(this); }
+            }"#,
+        ),
+    ];
+    for (name, source) in files {
+        fs::create_dir_all(project.path(name).parent().unwrap()).unwrap();
+        fs::write(project.path(name), source).unwrap();
+    }
+    let found = project.json(&["--tests"]);
+    let [booking, calling] = found["verdicts"].as_array().unwrap().as_array().unwrap();
+    let set = &booking["bottlenecks"][0];
+    assert_eq!(
+        json!([booking["name"], set["promise"], set["variables"][0]["owner"], booking["prices"]]),
+        json!(["Desk.book_", null, "Book", []])
+    );
+    assert_eq!(json!([calling["name"], calling["verdict"]]), json!(["Desk.call", "parallel"]));
+    let sarif = crate::json(&project.profile(&["--tests", "--sarif", "-"]).success());
+    let place = &sarif["runs"][0]["results"][0]["locations"][0]["physicalLocation"];
+    assert_eq!(
+        json!([place["artifactLocation"]["uri"], place["region"]["startLine"]]),
+        json!(["src/Desk.sol", 7])
+    );
+}
+
+#[test]
+#[ignore = "needs forge"]
 fn the_screen_names_the_global_cause_and_no_function_of_a_harness() {
     let project = Project::new("crates/cli/tests/profiled");
     let harness = "contract Harness is Delegate { uint all; function poke() external { all++; } }";
     let test = "function testHarness() external { new Harness().poke(); }";
     project.edit("test/All.t.sol", "contract All {", &format!("{harness}\ncontract All {{ {test}"));
-    let found = project.json(&["--only", "Harness"]);
+    let found = project.json(&["--only", "Harness,Delegate"]);
     let verdicts = found["verdicts"].as_array().unwrap().iter();
     assert_eq!(
         Value::from_iter(verdicts.map(|it| json!([it["name"], it["test_code"]]))),
-        json!([["Harness.poke", true], ["Harness.execute", false]])
+        json!([["Harness.poke", true], ["Delegate.execute", false]])
     );
     let screen = stdout(&project.profile(&["--only", "Harness,tally"]).success());
     assert!(screen.contains("sequential: Keys.posts") && !screen.contains("poke"), "{screen}");

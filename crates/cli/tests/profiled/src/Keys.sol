@@ -34,7 +34,7 @@ contract Keys {
     function start(bytes32 hash) external { require(!isStarted); isStarted = true; root = hash; admins[msg.sender] = true; } // once, sequential
     function trust() external { require(admins[msg.sender]); isTrusting = !isTrusting; } // administrator, sequential
     function post() external { require(done[msg.sender]); posts++; } // sequential: sum
-    function allow(address user) external { require(admins[msg.sender]); buyers[user] = true; queue.push(user); } // administrator, sequential
+    function allow(address user) external { require(admins[msg.sender]); buyers[user] = true; queue.push(user); } // sequential: result
     function presale() external { require(buyers[msg.sender]); posts++; } // sequential: sum
     function serve() external { if (head < queue.length) own[queue[head++]]++; } // sequential: result
     function seat(uint8 at) external { require(bids[at >> 6] & 1 << at == 0); bids[at >> 6] |= 1 << at; } // sequential for one range of at: result
@@ -53,7 +53,7 @@ contract Keys {
     function offer(uint256 id) external { offers[id] = Offer(msg.sender, token); } // parallel
     function buy(uint256 id) external { token.force(msg.sender, offers[id].seller); delete offers[id]; } // parallel
     function refund(uint256 id) external { offers[id].coin.force(address(this), msg.sender); delete offers[id]; } // sequential for one Keys.offers.coin: tokens
-    function release(address to) external { token.force(address(bytes20(keccak256(abi.encode(msg.sender)))), to); } // sequential for one caller: tokens
+    function release(address to) external { token.force(address(bytes20(keccak256(abi.encode(msg.sender)))), to); } // sequential for one to
     function limit() external view returns (uint256) { return mode == 5 ? 1 : 2; }
 
     function collect(address from) external { // sequential: tokens

@@ -10,9 +10,9 @@ contract Token {
     event Transfer(address indexed from, address indexed to, uint256 amount);
 
     function balanceOf(address user) external view returns (uint256) { return balances[user]; } // read-only
-    function mint(address to, uint256 x) external { require(msg.sender == owner); balances[to] += x; } // administrator, parallel*
+    function mint(address to, uint256 x) external { require(msg.sender == owner); balances[to] += x; } // administrator, sequential* for one to
     function approve(address to) external { allowed[msg.sender][to] = 1e30; } // parallel
-    function transfer(address to, uint256 x) external { move(msg.sender, to, x); } // parallel
+    function transfer(address to, uint256 x) external { move(msg.sender, to, x); } // sequential for one to
     function pull(address from, uint256 x) external { allowed[from][msg.sender] -= x; move(from, msg.sender, x); } // untested
     function permit(bytes32 hash, uint8 v, bytes32 r, bytes32 s) external { allowed[ecrecover(hash, v, r, s)][msg.sender] = 1; } // parallel
 
@@ -91,7 +91,7 @@ contract Traps {
     constructor(address candidate) { listed[msg.sender] = listed[candidate] = true; }
 
     function exempt(uint256 x) external { own[msg.sender] += x; if (!listed[msg.sender]) fees += x; } // sequential: sum
-    function vote(address candidate) external { require(listed[candidate]); own[candidate]++; } // sequential for one candidate: sum
+    function vote(address candidate) external { require(listed[candidate]); own[candidate]++; } // sequential for one candidate
     function tag(bytes32 x) external { own[msg.sender]++; if (!known[x]) { known[x] = true; names++; } } // sequential: sum
     function claim(uint256 at) external { require(bits[at >> 8] >> (at & 255) & 1 == 0); bits[at >> 8] |= 1 << (at & 255); } // sequential for one range of at: result
 }

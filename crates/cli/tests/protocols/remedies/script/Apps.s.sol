@@ -4,17 +4,18 @@ pragma solidity ^0.8.24;
 import "../src/Apps.sol";
 
 interface Vm {
-    function deal(address account, uint256 balance) external;
-    function startPrank(address sender) external;
+    function broadcast() external;
+    function startBroadcast(address sender) external;
 }
 
 contract Apps {
     Vm constant vm = Vm(0x7109709ECfa91a80626fF3989D68f67F5b1DD12D);
     address constant USER = address(0xa11ce);
 
-    function testOneUser() external {
-        vm.deal(USER, 1 ether);
-        vm.startPrank(USER);
+    function run() external {
+        vm.broadcast();
+        payable(USER).transfer(1 ether);
+        vm.startBroadcast(USER);
         Coin coin = new Coin();
         (Wrapper wrapper, Vault vault, Escrow escrow) = (new Wrapper(coin), new Vault(coin), new Escrow());
         coin.mint(2 ether);
