@@ -91,10 +91,12 @@ impl Code {
 
     /// Whether a deployment of this code can give `code`.
     pub(super) fn matches(&self, code: &[u8]) -> bool {
-        let mut differences = (0..code.len()).filter(|at| self.bytes[*at] != code[*at]);
+        const WORD: usize = 32;
+        let is_gap = |at: usize| self.gaps.iter().any(|gap| gap.contains(&at));
+        let mut differences = (0..code.len()).filter(|at| self.bytes.get(*at) != code.get(*at));
+        let appended = code.len().checked_sub(self.bytes.len());
         self.bytes == code
-            || self.bytes.len() == code.len()
-                && differences.all(|at| self.gaps.iter().any(|gap| gap.contains(&at)))
+            || appended.is_some_and(|bytes| bytes % WORD == 0) && differences.all(is_gap)
     }
 }
 
@@ -110,4 +112,22 @@ pub(super) fn instructions(code: &[u8]) -> impl Iterator<Item = Range<usize>> {
         Some(start..start + 1 + usize::from(data))
     };
     std::iter::successors(at(0), move |last| at(last.end))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_vyper_appends_immutable_variables() {
+        for (digits, is_vyper) in [("5f3560e01c", true), ("6080604052", false)] {
+            let artefact = Code::of_artefact(&json!({"deployedBytecode": digits})).unwrap();
+            let deployed = |bytes: usize| [artefact.bytes.clone(), vec![7; bytes]].concat();
+            assert!(artefact.matches(&deployed(0)));
+            assert_eq!(artefact.matches(&deployed(64)), is_vyper);
+            assert!(!artefact.matches(&deployed(5)) && !artefact.matches(&[0; 37]));
+        }
+    }
 }

@@ -31,6 +31,9 @@ contract Apps {
         new Listed().mint(7);
         new Noted().mint(7);
         new Royalties().choose(100);
-        new Factory().create(address(coin));
+        Factory factory = new Factory();
+        // Under Amsterdam, 256 contracts exceed a block.
+        for (uint256 start; start < 256; start += 16) factory.prepare(start);
+        factory.create(address(coin));
     }
 }

@@ -69,7 +69,7 @@ contract Cloner {
 contract Factory {
     Cloner[256] cloners;
 
-    constructor() { for (uint256 at; at < 256; at++) cloners[at] = new Cloner(); }
+    function prepare(uint256 start) external { for (uint256 at = start; at < start + 16; at++) cloners[at] = new Cloner(); }
 
     function create(address model) external { cloners[0].clone(model); }
 }
