@@ -17,7 +17,7 @@ use warpline_savings::{
 use crate::{
     abi::{Abis, is_from_solc, is_own_file},
     prices::Price,
-    summary::Question,
+    question::Question,
     uses::{self, Observed},
 };
 

@@ -14,6 +14,7 @@ mod filter;
 mod forge;
 mod load;
 mod prices;
+mod question;
 mod recording;
 mod rules;
 mod sample;
@@ -29,9 +30,10 @@ pub use self::{
     forge::{ForgeSettings, TestCounts, replay_tests},
     load::{Calls, Load, Loads, between_users},
     prices::Price,
+    question::Question,
     recording::{Executed, Recording, RecordingError},
     rules::Rules,
-    summary::{Question, Summary},
+    summary::Summary,
     traffic::{Callers, Calling, Traffic, UnknownName, plain_name},
     uses::{Observed, observe},
     verdicts::{Kind, Mix, Verdict, Verdicts},

@@ -14,8 +14,8 @@ use crate::{
     abi::Abis,
     causes::{Causes, Figures, gas_times},
     filter::matches,
+    question::Question,
     recording::Executed,
-    summary::Question,
 };
 
 /// Each user sends these once, before the calls that matter.

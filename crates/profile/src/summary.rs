@@ -7,21 +7,13 @@ use warpline_savings::CONFLICT_CORES;
 
 use crate::{
     causes::{Figures, Gap},
-    filter::Filter,
     forge::TestCounts,
     load::{Calls, Load, Loads},
+    question::Question,
     rules::Rules,
-    traffic::{Traffic, UnknownName, plain_name},
+    traffic::{UnknownName, plain_name},
     verdicts::{Mix, Verdict, Verdicts},
 };
-
-/// What a profile judges, and under which assumptions.
-#[derive(Debug)]
-pub struct Question {
-    pub filter: Filter,
-    pub rules: Rules,
-    pub traffic: Traffic,
-}
 
 #[derive(Debug, Serialize)]
 pub struct Summary {

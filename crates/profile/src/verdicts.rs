@@ -21,9 +21,9 @@ pub use self::{
 use crate::{
     abi::Abis,
     causes::Causes,
+    question::Question,
     sample::{Crowd, Sample},
     sandbox::{Call, Setting, State},
-    summary::Question,
     traffic::{Callers, Calling},
 };
 

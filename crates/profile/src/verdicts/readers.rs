@@ -6,8 +6,8 @@ use warpline_savings::Remedy;
 
 use crate::{
     causes::{Causes, Figures},
+    question::Question,
     sample::{Crowd, Run},
-    summary::Question,
 };
 
 /// The calls come from different tests, so names identify the variables.

@@ -50,10 +50,9 @@ pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
     if !others.is_empty() {
         let slow =
             others.iter().filter(|it| it.is_for_users() && it.verdict < Kind::Parallel).count();
-        lines.push(format!(
-            "--details has {} more functions. In {slow} of them, users conflict.",
-            others.len()
-        ));
+        let conflicts =
+            if slow > 0 { format!(" In {slow} of them, users conflict.") } else { String::new() };
+        lines.push(format!("--details has {} more functions.{conflicts}", others.len()));
     }
     lines.iter().chain(&end).try_for_each(|it| printer.line(it))
 }

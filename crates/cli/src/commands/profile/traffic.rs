@@ -23,12 +23,11 @@ pub(super) fn read(named: Option<&Path>) -> anyhow::Result<Traffic> {
     let Some(path) = named.or_else(|| Some(Path::new(FILE)).filter(|path| path.exists())) else {
         return Ok(Traffic::default());
     };
-    let read = || anyhow::Ok(toml::from_str(&FileLimit::CONFIG.read_text(path)?)?);
-    read().with_context(|| {
-        format!(
-            r#"cannot read {}, in which a function starts as [functions."Vault.deposit"]"#,
-            path.display()
-        )
+    let text = FileLimit::CONFIG
+        .read_text(path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    toml::from_str(&text).with_context(|| {
+        format!("{} is no traffic file. --propose writes one with the right form", path.display())
     })
 }
 

@@ -312,6 +312,17 @@ fn the_baseline_of_an_earlier_release_still_passes() {
 }
 
 #[test]
+fn an_earlier_baseline_keeps_its_interface() {
+    let mut interface = warpline_testkit::Interface::default();
+    for release in ["4da4289e", "6428e37b"] {
+        let path = root().join("samples").join(release).join("warpline-profile.json");
+        let saved: Value = fs::read_to_string(path).unwrap().parse().unwrap();
+        interface.add_json(saved["schema"].as_str().unwrap(), &saved);
+    }
+    interface.check("reports/earlier-profiles");
+}
+
+#[test]
 fn a_missing_forge_gets_advice() {
     let done = warpline()
         .current_dir(root().join(EXAMPLE))
