@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn the_prices_of_ethereum_are_those_of_amsterdam() {
         let Rules { new_slot_gas, cold_call_gas, contract_gas, .. } = Rules::ETHEREUM;
-        // The init code returns so many zeros.
+        // The new contract's code is `bytes` zeros.
         let create = |bytes: u16| format!("6461{bytes:04x}5ff35f526005601b5ff0");
         let cases = [
             ("60015f55".to_owned(), new_slot_gas),

@@ -70,7 +70,7 @@ pub(crate) struct ProfileArgs {
     /// What conflicts, and what a remedy costs [default: those of `--check`, `warpline` for the chain of a `warpline node`, or `ethereum`].
     #[arg(long, value_name = "NAME", value_parser = rules_parser())]
     rules: Option<Rules>,
-    /// The file that says who calls, which keys the calls share, and their mix [default: warpline-traffic.toml, if it exists].
+    /// The file with each function's callers, shared keys and weight in the mix [default: warpline-traffic.toml, if it exists].
     #[arg(long, value_name = "FILE")]
     traffic: Option<PathBuf>,
     /// Write that file from the recorded calls. It must not exist.

@@ -38,7 +38,7 @@ pub(crate) struct OrderSummary {
     pub(crate) returning: Sum,
     /// What the receiver of a remittance has got.
     pub(crate) forwarded: Sum,
-    /// What is missing of the invoice's amount. Each payment method converts it.
+    /// The unpaid part of the invoice's amount, before a payment method converts it.
     pub(crate) due: Msat,
     /// The same in the money that the payer uses, like the next two.
     pub(crate) rest: Sum,

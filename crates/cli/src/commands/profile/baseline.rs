@@ -78,7 +78,7 @@ impl Function {
         self.conflicts.clear();
     }
 
-    /// The conflicts that `other` lacks. One that needs fewer or other shared keys is another conflict.
+    /// The conflicts that `other` lacks. A conflict under fewer or other shared keys counts as new.
     fn conflicts_beyond<'f>(
         &'f self,
         other: &'f Self,

@@ -58,8 +58,8 @@ pub(super) fn fill(
     Ok(request)
 }
 
-/// Returns the highest gas limit that the next block takes, or less if the sender cannot pay so much. A node that
-/// imitates anvil never lowers it for that, so its mempool refuses the transaction of such a sender.
+/// Returns the highest gas limit of a transaction in the next block, lowered to the gas that the sender can pay for.
+/// A node that imitates anvil ignores the sender's balance here, so its mempool can refuse the transaction.
 fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
     let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
     let rules = Arc::clone(call.context().rules().rules_at_genesis());
