@@ -20,10 +20,7 @@ use alloy_primitives::{Address, B256, U256};
 use warpline_artefacts::Abis;
 use warpline_savings::Place;
 
-use self::{
-    arguments::{Argument, Kind},
-    sharing::Sharing,
-};
+use self::arguments::{Argument, Kind};
 pub(crate) use self::{
     crowd::{Crowd, USERS, link},
     run::Run,
@@ -210,20 +207,20 @@ impl<'s> Sample<'s> {
     }
 
     /// Runs the copy. A run without the caller's flags, such as a fee exemption, counts instead if it writes more.
-    fn copy(&self, sharing: &Sharing) -> Option<Run> {
+    fn copy(&self, is_own: impl Fn(Place) -> bool) -> Option<Run> {
         let Run { observed, writes, .. } = &self.original;
         let mut state = Layer::on(self.state);
         for &(address, slot) in observed.keys.changes.keys() {
             let place = Place::Slot(address, slot);
             // Each user has paid in what the call takes out. Only the last one empties a sum, and gets a refund for that.
             let users = |left: U256| if left.is_zero() { 2 } else { 1 };
-            if !sharing.is_own(place) {
+            if !is_own(place) {
                 state.slots.insert((address, slot), self.original.refilled(place, users));
             }
         }
         let copy = self.run_on(&state);
         let is_flag = |it: &&Place| {
-            sharing.is_own(**it) && self.original.before(**it) == U256::ONE && !writes.contains(it)
+            is_own(**it) && self.original.before(**it) == U256::ONE && !writes.contains(it)
         };
         let changed = state.slots.len();
         for place in observed.uses.keys().filter(is_flag) {

@@ -25,6 +25,8 @@ USES = {
     "Factory.create": ["factory"],
     "Vault.deposit": ["result", "result"],
 }
+# The keys in which a promise asks the calls to differ.
+CONDITIONS = {"Wrapper.depositFor": ["account"]}
 EDITS = {
     "ERC20.sol": [
         ("uint256 private _totalSupply;", "uint256[256] internal _shards;"),
@@ -68,7 +70,9 @@ def check(program, tools):
             file.write_text(file.read_text().replace(old, new))
     after = verdicts(program, tools)
     for name, uses in USES.items():
-        (first,), reached = before[name]["bottlenecks"], after[name]["speedup"]
+        (first,) = before[name]["bottlenecks"]
+        assert after[name]["per"] == CONDITIONS.get(name, []), after[name]
+        reached = after[name]["speedup_apart" if name in CONDITIONS else "speedup"]
         added, price = after[name]["gas"] - before[name]["gas"], sum(it["call_gas"] for it in before[name]["prices"])
         print(f"{name}: {uses}, promised {first['promise']}, reached {reached}, {added} of {price} gas", flush=True)
         assert added <= price or first["promise"] is None

@@ -52,7 +52,8 @@ impl<'c> Crowd<'c> {
         }
         // A copy may find a queue empty, because the test has filled it for only one user.
         let serves_user = original.writes.iter().any(|it| sharing.is_own(*it));
-        let copy = sample.copy(&sharing).filter(|it| !it.writes.is_empty() || !serves_user);
+        let copy = sample.copy(|place| sharing.is_own(place));
+        let copy = copy.filter(|it| !it.writes.is_empty() || !serves_user);
         if let Some(copy) = &copy {
             sharing.add_places(sample, copy, copy.reads().chain(copy.writes.iter().copied()));
         }
@@ -108,12 +109,14 @@ impl<'c> Crowd<'c> {
     /// What a user pays. The test's call may also pay for the first use of a shared slot, and a copy may write less.
     pub(crate) fn gas(&self) -> u64 {
         let original = &self.sample.original;
-        let has_shard = original.writes.iter().any(|it| self.shards(*it) > 1);
-        self.copy
-            .as_ref()
-            .filter(|it| it.writes.len() >= original.writes.len() && !has_shard)
-            .unwrap_or(original)
-            .gas()
+        let is_shard = |place: Place| self.shards(place) > 1;
+        let has_shard = original.writes.iter().copied().any(is_shard);
+        // Another user has another shard, and finds it as the test has found its own.
+        let in_other_shard =
+            || self.sample.copy(|place| self.sharing.is_own(place) || is_shard(place));
+        let sharded = has_shard.then(in_other_shard);
+        let copy = sharded.as_ref().unwrap_or(&self.copy).as_ref();
+        copy.filter(|it| it.writes.len() >= original.writes.len()).unwrap_or(original).gas()
     }
 
     pub(crate) const fn is_confirmed(&self) -> bool {
