@@ -112,7 +112,8 @@ class Spark(unittest.TestCase):
         self.assertEqual(self.survey(), [])
         subprocess.run([*command, one], check=True, stdout=subprocess.DEVNULL)
         self.assertEqual(exact_files(self.out), exact_files(one))
-        self.assertEqual(len(exact_files(one)), 2)
+        tables = sorted(Path(name).parent.name for name in exact_files(one))
+        self.assertEqual(tables, ["conflicts", "replay", "without_repairs"])
 
     def wrong(self):
         folder = self.folder / "wrong"
