@@ -33,6 +33,12 @@ pub(super) fn invoice(
     sales::replace(transaction, before, record)
 }
 
+/// Lets the next start build the indexes again.
+pub(super) fn mark_incomplete(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(COMPLETE)?.remove(())?;
+    Ok(())
+}
+
 /// Builds the indexes if the database lacks them. After an interruption, the next call starts
 /// again.
 pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {

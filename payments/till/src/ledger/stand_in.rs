@@ -108,6 +108,8 @@ pub(crate) fn read_or_replace(
             }
         }
         transaction.open_table(UNREADABLE)?.insert(id.0, stored.value())?;
+        // The sums of sales may contain the invoice, and its share cannot be computed any more.
+        index::mark_incomplete(transaction)?;
         salvage(id, stored.value(), now)
     } else if let Some(lost) = transaction.open_table(LOST)?.remove(id.0)? {
         let record: Record = store::decode(lost.value(), LOST_NAME)?;

@@ -27,6 +27,25 @@ pub(crate) fn number(cell: &str) -> Decimal {
 }
 
 impl World {
+    /// Replaces a text in the stored invoice, and starts the shop again.
+    pub(crate) async fn damage_first_invoice(&mut self, old: &'static str, new: &'static str) {
+        self.close().await;
+        let store = crate::world::free_store(self.directory.path()).await;
+        let damage = store.write(move |transaction| {
+            let mut table =
+                transaction.open_table(TableDefinition::<u128, &[u8]>::new("invoices"))?;
+            let (key, text) = table
+                .first()?
+                .map(|it| (it.0.value(), String::from_utf8_lossy(it.1.value()).replace(old, new)))
+                .unwrap();
+            table.insert(key, text.as_bytes())?;
+            Ok(())
+        });
+        damage.await.unwrap();
+        store.close().await;
+        self.restart(|_| {}).await;
+    }
+
     /// A file of the books, without the time of its creation.
     async fn export(&self, file: &str) -> String {
         let (status, file) =
@@ -144,21 +163,7 @@ async fn money_for_an_unreadable_invoice_is_booked() {
         let mut world = World::simulated().await;
         let id = world.invoice("100", "EUR").await;
         let record = world.record(id);
-        world.close().await;
-        let store = crate::world::free_store(world.directory.path()).await;
-        let damage = store.write(move |transaction| {
-            let mut table =
-                transaction.open_table(TableDefinition::<u128, &[u8]>::new("invoices"))?;
-            let (key, text) = table
-                .first()?
-                .map(|it| (it.0.value(), String::from_utf8_lossy(it.1.value()).replace(old, new)))
-                .unwrap();
-            table.insert(key, text.as_bytes())?;
-            Ok(())
-        });
-        damage.await.unwrap();
-        store.close().await;
-        world.restart(|_| {}).await;
+        world.damage_first_invoice(old, new).await;
         assert!(world.shop.get(id).is_err());
         let payment_hash = record.requests[0].payment_hash;
         world

@@ -1,5 +1,9 @@
 //! The sums of settled invoices, in buckets of 15 minutes by creation time. Midnight is a bucket
 //! boundary in every time zone.
+//!
+//! The sums are stored, and [`replace`] subtracts what it has once added. So [`value`] may depend
+//! only on the record. A change of its result or of the buckets needs a new version of the
+//! database, whose migration is `forget_indexes`.
 
 use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
@@ -40,6 +44,7 @@ fn value(record: &Record) -> Option<(Unit, Decimal)> {
     Some((unit, (price * part).round_dp(unit.decimals())))
 }
 
+/// Call it once for each change, with the indexed record as `before`. A second call would count the change twice.
 pub(super) fn replace(
     transaction: &WriteTransaction,
     before: Option<&Record>,

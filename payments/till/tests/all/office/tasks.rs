@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use warpline_harness::wait_until;
-use warpline_money::{Msat, TransferState};
+use warpline_money::{Decision, Msat, TransferState};
 use warpline_till::{InvoiceId, Role, Transfer};
 
 use super::{HOSTILE, PASSWORD};
@@ -92,6 +92,17 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
         .shows("Today 20.00 EUR and 700 sat 3 sales")
         .shows("Last 7 days 1 020.00 EUR")
         .lacks("paid late, short or too much");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sale_whose_invoice_was_unreadable_counts_once() {
+    let mut world = World::with_lightning().await;
+    let id = world.paid_invoice(700).await;
+    world.damage_first_invoice(r#""created_tip":"#, r#""created_tip":"?","was":"#).await;
+    assert!(world.shop.get(id).is_err());
+    world.shop.decide(id, Decision::Settled, "test".to_owned()).await.unwrap();
+    world.restart(|_| {}).await;
+    world.user("olga", Role::Owner).await.get("/office/").shows("700 sat 1 sale");
 }
 
 #[tokio::test(flavor = "multi_thread")]
