@@ -103,7 +103,8 @@ impl Anchor {
         ScriptBuf::new_op_return(PushBytesBuf::try_from(data).expect("at most 72 bytes"))
     }
 
-    /// Decodes the anchor, the sweep number and the payload, which may be empty.
+    /// Decodes the anchor, the sweep number and the payload, which may be empty. Confirmed sweeps keep their form, so
+    /// this function must read each form that a release has written.
     pub(crate) fn read(script: &ScriptBuf) -> Option<(Self, u32, &[u8])> {
         let (head, rest) =
             script.as_bytes().get(2..)?.split_first_chunk::<ANCHOR_PREFIX_BYTES>()?;
@@ -183,6 +184,10 @@ pub enum BuildError {
 }
 
 /// How peg-ins and peg-outs share the fee of a sweep: in proportion to their weights, rounded up.
+///
+/// **This is a consensus rule.** [`Peg::settle`] applies it to each confirmed sweep, and the chain mints the result. It
+/// counts each input after the treasury as a peg-in of one weight. Another formula or rounding would change past credits,
+/// so it needs a named rule in a new [`Version`](crate::Version).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FeeSplit {
     pub(crate) fee: Amount,

@@ -93,10 +93,14 @@ impl JsonRpc for Http {
     }
 }
 
+/// The error code of a reverted call.
+const REVERTED: i64 = 3;
+
 fn fault_of(Fault { code, message, data, .. }: Fault) -> RpcFault {
     match data {
-        // A fork passes the output of a reverted call on to its client.
-        Some(data) if code == 3 => RpcFault { code, message: format!("{message}: {data}") },
+        // A forked development node splits the message at its last `: 0x`, and gives its client that output.
+        // So nothing may follow the data.
+        Some(data) if code == REVERTED => RpcFault { code, message: format!("{message}: {data}") },
         _ => RpcFault { code, message },
     }
 }
