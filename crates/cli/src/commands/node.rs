@@ -9,7 +9,7 @@ mod mining;
 pub(crate) mod operator;
 mod rpc;
 
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use alloy_primitives::Address;
 use anyhow::Context as _;
@@ -193,7 +193,7 @@ impl NodeArgs {
         &self,
         chain: &mut Chain,
         peers: &[Connection],
-    ) -> anyhow::Result<Option<Arc<warpline_federation::Follower>>> {
+    ) -> anyhow::Result<Option<std::sync::Arc<warpline_federation::Follower>>> {
         self.peg.bind(chain, self.mining.mine.is_some(), self.is_in_cluster() || !peers.is_empty())
     }
 
