@@ -37,10 +37,10 @@ fn lacking_among(parts: &[Part], error: &clap::Error) -> Option<anyhow::Error> {
         _ => typed,
     };
     let Part { feature, .. } = parts.iter().find(|part| part.name == name && !part.is_built)?;
-    let all = if *feature == "fuzz" { "" } else { ", or with `--features full` for all commands" };
+    let all = if *feature == "fuzz" { "full,fuzz" } else { "full" };
     Some(anyhow::anyhow!(
         "`{typed}` needs the feature `{feature}`, which this build lacks: install Warpline again with \
-         `--features {feature}`{all}"
+         `--features {feature}`, or with `--features {all}` for all commands"
     ))
 }
 
