@@ -97,7 +97,8 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sale_whose_invoice_was_unreadable_counts_once() {
     let mut world = World::simulated().await;
-    let id = world.paid_invoice(9_000).await;
+    let id = world.invoice("100", "EUR").await;
+    world.pay_by_lightning(id, 200_000).await;
     let address = world.record(id).address.unwrap().assume_checked();
     world.damage_first_invoice(r#""created_tip":"#, r#""created_tip":"?","was":"#).await;
     assert!(world.shop.get(id).is_err());
@@ -107,7 +108,7 @@ async fn a_sale_whose_invoice_was_unreadable_counts_once() {
     world.until("the stand-in", || world.shop.get(id).is_ok()).await;
     world.shop.decide(id, Decision::Settled, "test".to_owned()).await.unwrap();
     world.restart(|_| {}).await;
-    world.user("olga", Role::Owner).await.get("/office/").shows("9 000 sat 1 sale");
+    world.user("olga", Role::Owner).await.get("/office/").shows("100.00 EUR 1 sale");
 }
 
 #[tokio::test(flavor = "multi_thread")]
