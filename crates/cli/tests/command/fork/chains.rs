@@ -147,7 +147,7 @@ fn a_fork_reads_from_a_node_that_takes_only_block_numbers() {
     let wire = through(&remote, |request, answer| {
         if request["params"].to_string().contains("blockHash") {
             let error = json!({"code": -32602, "message": "invalid argument"});
-            *answer = json!({"jsonrpc": "2.0", "id": request["id"], "error": error});
+            *answer = json!({"jsonrpc": "2.0", "id": answer["id"], "error": error});
         }
     });
     assert_eq!(anvil_fork(&wire.url, &[]).call("eth_call", call_pools()), sum_of_pools());
@@ -168,7 +168,7 @@ fn a_verifying_fork_names_the_proof_window_of_reth() {
     let wire = through(&remote, |call, answer| {
         if call["method"] == "eth_getProof" {
             let message = "distance to target block exceeds maximum proof window";
-            *answer = json!({"id": call["id"], "error": {"code": -32602, "message": message}});
+            *answer = json!({"id": answer["id"], "error": {"code": -32602, "message": message}});
         }
     });
     let arguments = ["dev", "-p", "0", "-f", &wire.url, "--fork-verify", "--no-storage-caching"];

@@ -1,6 +1,6 @@
 //! A chain of three blocks whose second one starts the newest fork. A node builds them through the Engine API.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{fs, path::Path};
 
 use alloy_consensus::{
     Block, SignableTransaction as _, TxLegacy,
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use warpline_chain::{EthereumHardfork, REQUEST_CONTRACTS};
 use warpline_primitives::Transaction;
+use warpline_testkit::harness::Request;
 
 use crate::{consensus::Driven, dev::ALICE, mock::Mock, profile::TWO_COUNTERS, served::Served};
 
@@ -26,7 +27,7 @@ const COUNTER: Address = Address::repeat_byte(0xcc);
 const KEYS: [u8; 3] = [1, 2, 3];
 
 pub(super) struct Chain {
-    node: Arc<Driven>,
+    node: Driven,
     genesis: Value,
     _folder: TempDir,
 }
@@ -36,7 +37,7 @@ impl Chain {
         let (folder, genesis) = (TempDir::new().unwrap(), genesis());
         fs::write(folder.path().join("genesis.json"), genesis.to_string()).unwrap();
         fs::write(folder.path().join("secret"), "07".repeat(32)).unwrap();
-        let node = Arc::new(Driven::open(folder.path(), "data", &["--http.api", "all"]));
+        let node = Driven::open(folder.path(), "data", &["--http.api", "all"]);
         let chain = Self { node, genesis, _folder: folder };
         let blocks = [(12, BEFORE), (FORK_TIME, NEWEST), (FORK_TIME + 12, NEWEST)];
         for (nonce, (time, (_, versions))) in (0..).zip(blocks) {
@@ -109,9 +110,11 @@ impl Chain {
         fs::write(folder.join("chain.rlp"), Vec::from_iter(bytes)).unwrap();
         fs::write(folder.join("test.json"), test.to_string()).unwrap();
         fs::write(folder.join("genesis.json"), self.genesis.to_string()).unwrap();
-        let node = Arc::downgrade(&self.node);
+        // The mock outlives the test. If it shared the process, a waiting request could keep the node running.
+        let address = self.node.node.http.clone();
         Mock::start(Served::by(move |method, params| {
-            let answer = node.upgrade()?.node.call(method, &replaced(params, &new, &old));
+            let request = Request::rpc(method, &replaced(params, &new, &old));
+            let answer: Value = request.try_send(&address).ok()?.body.parse().ok()?;
             Some(Ok(replaced(answer.get("result")?, &old, &new)))
         }))
     }

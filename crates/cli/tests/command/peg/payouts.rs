@@ -2,6 +2,7 @@
 
 use bitcoin::Amount;
 use serde_json::Value;
+use warpline_testkit::harness::wait_until;
 
 use super::world::{World, address, wallet};
 
@@ -53,6 +54,9 @@ async fn a_list_must_pay_what_the_audit_of_the_final_block_owes() {
     let account = world.account();
     let audit = format!("audit peg.toml --rpc {} {}", node.url, world.bitcoin_options());
     let operators = world.operators(&node, &world.program, 1);
+    // The genesis block is final without a certificate, but an audit needs one as soon as a later block exists.
+    wait_until("the first block", || node.head() > 0);
+    node.await_final();
     world.peg(&format!("{audit} --json early"));
     let line = format!("address peg.toml {account} --key user.key --operator {}", operators[0].url);
     world.bitcoin.pay(&address(&world.peg(&line)), Amount::from_sat(300_000));
