@@ -33,7 +33,8 @@ use redb::{
     TableDefinition, TableError, WriteTransaction, backends::FileBackend,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use warpline_format::{Newer, frame, inspect};
+use warpline_format::{Newer, frame};
+use warpline_migration::inspect;
 
 pub use self::error::LogError;
 use self::{

@@ -63,7 +63,7 @@ pub(crate) fn inspect(
     let mut builder = builder();
     // Without the check, redb returns data from a corrupt page or panics.
     builder.set_check_integrity_on_open(check_integrity || length <= SMALL_FILE_BYTES);
-    let redb = warpline_format::inspect(&builder, path).map_err(|it| open_error(path, it))?;
+    let redb = warpline_migration::inspect(&builder, path).map_err(|it| open_error(path, it))?;
     schema::check(&redb).map(|schema| (redb, schema))
 }
 

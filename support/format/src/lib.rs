@@ -1,10 +1,6 @@
-//! Versions of stored formats. Data without a version has version 1.
+//! Stored files: their versions, their frames, and safe ways to write them.
 //!
-//! A program opens a redb file in three steps:
-//!
-//! 1. It reads the version through [`inspect`], which never changes the file.
-//! 2. It refuses a newer version with [`Newer::check`].
-//! 3. It opens the file for writing, and calls [`migrate`].
+//! Data without a version has version 1. A program refuses a newer version with [`Newer::check`].
 //!
 //! ```
 //! use warpline_format::Newer;
@@ -15,11 +11,7 @@
 
 pub mod disk;
 pub mod frame;
-mod inspect;
-mod migrate;
 mod newer;
 pub mod resources;
 
-pub use inspect::inspect;
-pub use migrate::{Step, migrate};
 pub use newer::Newer;

@@ -24,7 +24,7 @@ pub(super) fn run(path: &Path) -> Result<(), StorageError> {
     for (version, older) in (1..).zip(OLDER_FILE_NAMES.map(|name| path.with_file_name(name))) {
         // Version 1 has only the checksums of redb.
         let inspect =
-            || warpline_format::inspect(builder().set_check_integrity_on_open(true), &older);
+            || warpline_migration::inspect(builder().set_check_integrity_on_open(true), &older);
         if older.exists()
             && (version > 1 || inspect().is_ok())
             && let Err(error) = copy(&older, version, path)

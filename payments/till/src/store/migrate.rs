@@ -34,7 +34,8 @@ use redb::{
     Database, DatabaseError, ReadableDatabase as _, ReadableTable as _, TableDefinition,
     TableError, WriteTransaction,
 };
-use warpline_format::{Newer, Step, inspect, migrate};
+use warpline_format::Newer;
+use warpline_migration::{Step, inspect, migrate};
 
 use super::{
     StoreError, age, builder,
