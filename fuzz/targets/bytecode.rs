@@ -4,7 +4,10 @@
 
 use alloy_primitives::{Address, U256};
 use libfuzzer_sys::fuzz_target;
-use warpline_analysis::bytecode::{BlockInputs, Budget, Contract, Inputs, Names};
+use warpline_analysis::{
+    bytecode::{BlockInputs, Budget, Contract, Inputs, Names},
+    layout::Layout,
+};
 
 /// Smaller than the default, so that each run is fast.
 const BUDGET: Budget = Budget { function_steps: 5_000, contract_steps: 40_000 };
@@ -24,13 +27,15 @@ fuzz_target!(|code: &[u8]| {
         block: BlockInputs::default(),
     };
     let names = Names::default();
+    let layout = Layout::default();
+    let wording = names.with_layout(&layout);
     for function in &contract.functions {
         for access in &function.accesses {
             let filled = access.slot.fill(&inputs, &mut |_, slot| Some(slot));
             assert_eq!(filled.is_some(), access.slot.is_known());
         }
         for touch in contract.touches(function) {
-            drop(names.touch(function, &touch));
+            drop(wording.touch(function, &touch));
         }
     }
 });
