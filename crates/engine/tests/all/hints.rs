@@ -78,10 +78,8 @@ fn assert_all_same(block: &RecoveredBlock, state: &MemoryState, vm: &Ethereum) {
 fn no_hints_decide_about_results() {
     within(LIMIT, || {
         for workload in Workload::ALL {
-            // A bundle of payments verifies several signatures in each of the many executions.
-            let count = if Workload::PAYMENTS.contains(&workload) { 12 } else { 30 };
             let GeneratedBlock { chain, block, state, .. } =
-                generate(workload, Size::Transactions(count), 42);
+                generate(workload, Size::Transactions(30), 42);
             assert_all_same(&block, &state, &Ethereum::new(chain));
         }
     });
