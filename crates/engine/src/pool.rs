@@ -1,14 +1,21 @@
 //! The pool of worker threads, which outlives blocks.
 
 use std::{
+    hint::spin_loop,
     ops::Range,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+use rayon::Yield;
 
 use crate::serial;
+
+/// The caller spins this long for the other workers, before it sleeps. Waking it would take about as long.
+const JOIN_SPIN: Duration = Duration::from_micros(50);
+/// Covers the step after the transactions of an ordinary block.
+const LINGER: Duration = Duration::from_micros(100);
 
 /// A persistent pool. The calling thread is one of its workers, so never more than `threads`
 /// threads run.
@@ -129,9 +136,21 @@ impl Pool {
             own: impl FnOnce() -> T,
         ) -> T {
             let Some(pool) = pool.as_ref().filter(|_| count > 0) else { return own() };
+            let running = AtomicUsize::new(count);
             pool.in_place_scope(|scope| {
-                (0..count).for_each(|_| scope.spawn(|_| work()));
-                own()
+                for _ in 0..count {
+                    scope.spawn(|_| {
+                        work();
+                        running.fetch_sub(1, Relaxed);
+                    });
+                }
+                let result = own();
+                // The scope would sleep at once. It also orders the memory, so the counter need not.
+                let end = Instant::now() + JOIN_SPIN;
+                while running.load(Relaxed) > 0 && Instant::now() < end {
+                    spin_loop();
+                }
+                result
             })
         }
         let width = width.clamp(1, self.workers);
@@ -139,6 +158,20 @@ impl Pool {
         with((&self.others, width - 1 - surplus), &work, || {
             with((&self.surplus, surplus), &work, own)
         })
+    }
+
+    /// Keeps up to `width - 1` other workers awake until their next task, for [`LINGER`] at most. Returns at once.
+    pub(crate) fn linger(&self, width: usize) {
+        // With a read depth, the workers may outnumber the cores.
+        let Some(others) = self.others.as_ref().filter(|_| self.depth().is_none()) else { return };
+        let end = Instant::now() + LINGER;
+        for _ in 1..width.min(self.useful) {
+            others.spawn(move || {
+                while rayon::yield_now() == Some(Yield::Idle) && Instant::now() < end {
+                    spin_loop();
+                }
+            });
+        }
     }
 
     /// Calls `work` with each index below `count`, on `width` workers.
@@ -218,6 +251,18 @@ mod tests {
             assert_eq!(indices.into_inner(), (0..width.min(5)).collect::<Vec<_>>());
         }
         assert_eq!(Pool::on_cores(2, 5, 4, false).unwrap().useful(), 4, "reads need no core");
+    }
+
+    #[test]
+    fn each_lingering_worker_takes_the_next_task() {
+        let pool = Pool::on_cores(4, 4, 0, false).unwrap();
+        for _ in 0..20 {
+            let all = std::sync::Barrier::new(4);
+            let leaders = AtomicUsize::new(0);
+            pool.linger(4);
+            pool.run(4, || _ = leaders.fetch_add(all.wait().is_leader().into(), Relaxed));
+            assert_eq!(leaders.into_inner(), 1);
+        }
     }
 
     #[test]

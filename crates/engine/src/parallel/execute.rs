@@ -165,6 +165,8 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
                 commits.lock().error.get_or_insert(bug.into());
             }
         });
+        // The workers will soon collect the result.
+        pool.linger(workers);
         *work = counts.into_inner();
         let mut commits = commits.0.into_inner();
         if let Some(error) = commits.error.take() {
