@@ -26,13 +26,20 @@ pub(crate) struct Record<R> {
     pub(crate) done: Option<Done<R>>,
 }
 
-impl<R> Default for Record<R> {
-    fn default() -> Self {
-        Self { reads: ReadSet::default(), written: Vec::new(), done: None }
-    }
-}
-
 impl<R> Record<R> {
+    /// An empty record with room for a usual call, so that its lists need not grow step by step.
+    pub(crate) fn with_room() -> Box<Self> {
+        const ACCOUNTS: usize = 8;
+        const SLOTS: usize = 32;
+        const WRITES: usize = 16;
+        let reads = ReadSet {
+            accounts: Vec::with_capacity(ACCOUNTS),
+            slots: Vec::with_capacity(SLOTS),
+            ..ReadSet::default()
+        };
+        Box::new(Self { reads, written: Vec::with_capacity(WRITES), done: None })
+    }
+
     /// Removes everything but the allocations.
     pub(crate) fn clear(&mut self) {
         self.reads.clear();

@@ -70,7 +70,9 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
     /// Sorts the block's transactions into their classes.
     pub(crate) fn classes(&self) -> Classes {
         let transactions = self.job.block.transactions.iter();
-        Classes::new(transactions.map(|tx| Class::of(tx.signer(), tx.to(), tx.input())))
+        let classes = transactions.map(|tx| Class::of(tx.signer(), tx.to(), tx.input()));
+        // Each input is a cache miss. They overlap only in a short loop.
+        Classes::new(classes.collect::<Vec<_>>())
     }
 
     /// Fetches the sender of `tx`, which begins now, and the transactions that the same batch probably has next.

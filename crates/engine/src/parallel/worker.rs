@@ -395,7 +395,7 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         let Some(tx) = version.transaction() else { return };
         let mut kept = run.records[tx.get()].lock();
         let earlier = kept.take();
-        let record = &mut **kept.insert(self.spare.pop().unwrap_or_default());
+        let record = &mut **kept.insert(self.spare.pop().unwrap_or_else(Record::with_room));
         self.evm.db_mut().swap_reads(&mut record.reads);
         record.done = transacted.map(|transacted| {
             let Transacted { result, state, deferred_fee } = transacted;

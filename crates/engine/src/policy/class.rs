@@ -1,10 +1,21 @@
 //! Calls of one function that keep conflicting wait for each other.
 
+use std::hash::{Hash, Hasher};
+
 use alloy_primitives::Address;
 
 /// All calls of one function at one address. Each sender's contract creations are a class too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Class(Address, [u8; 4]);
+
+/// The hasher takes integers much faster than the bytes of an array.
+impl Hash for Class {
+    #[inline]
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let (words, _) = self.0.as_chunks();
+        words.iter().chain([&self.1]).for_each(|word| hasher.write_u32(u32::from_le_bytes(*word)));
+    }
+}
 
 impl Class {
     /// The class of a transaction. `to` is `None` for a creation.

@@ -14,6 +14,9 @@ use crate::{
     sync::atomic::{AtomicI32, Ordering::Relaxed},
 };
 
+/// Most blocks have fewer classes.
+const USUAL_CLASSES: usize = 256;
+
 /// What the block has shown about conflicts so far.
 #[derive(Debug, Default)]
 pub(crate) struct Conflicts {
@@ -38,7 +41,10 @@ struct Member {
 impl Classes {
     /// Sorts transactions that belong to these classes.
     pub(crate) fn new(transactions: impl IntoIterator<Item = Class>) -> Self {
+        let transactions = transactions.into_iter();
+        let room = transactions.size_hint().0.min(USUAL_CLASSES);
         let mut last: HashMap<Class, Member> = HashMap::default();
+        last.reserve(room);
         let mut scores = Vec::new();
         let member = |(index, class): (usize, Class)| {
             let member = last.entry(class).or_insert_with(|| {
@@ -48,7 +54,7 @@ impl Classes {
             let next = Member { class: member.class, previous: Some(TxIndex::new(index)) };
             std::mem::replace(member, next)
         };
-        let members = transactions.into_iter().enumerate().map(member).collect();
+        let members = transactions.enumerate().map(member).collect();
         Self { members, scores }
     }
 
