@@ -24,6 +24,7 @@ mod marks;
 mod read_set;
 mod slots;
 mod table;
+mod touched;
 mod write;
 
 use std::{
@@ -41,7 +42,6 @@ use crate::{
     block::{load::Loaded, position::Version},
     change::Change,
     hooks::{Hooks, Site},
-    parallel::prefetch,
     policy::{Class, ClassScore, Distance, Experience, Heat},
     pool::Pool,
     sync::{
@@ -56,6 +56,7 @@ use marks::Marks;
 pub(crate) use read_set::{AccountRead, Changed, ReadSet, Shift, SlotRead};
 pub(crate) use slots::SeenSlot;
 use table::Table;
+use touched::Touched;
 
 /// The handle of an account entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -157,6 +158,7 @@ impl AccountEntry {
 pub(crate) struct Memory {
     accounts: Table<Address, AccountEntry>,
     slots: Table<(AccountRef, U256), SlotEntry>,
+    touched: Touched,
     /// The accounts whose storage was wiped. Only a read of their slots locks the account.
     wiped: Marks,
     /// The contracts of the parent state whose account has had a version. Most contracts change only their slots.
@@ -187,6 +189,7 @@ impl Default for Memory {
         Self {
             accounts: Table::default(),
             slots: Table::default(),
+            touched: Touched::default(),
             wiped: Marks::default(),
             written_contracts: Marks::default(),
             written_constants: Marks::default(),
@@ -228,6 +231,7 @@ impl Memory {
         self.keeps_versions = false;
         self.accounts.clear(pool);
         self.slots.clear(pool);
+        self.touched.clear();
         (self.wiped, self.written_contracts, self.written_constants) = Default::default();
         self.codes.get_mut().clear();
     }
@@ -248,6 +252,8 @@ impl Memory {
                 return Ok(entry.seen(AccountRef(handle), seen, reader.below));
             }
         }
+        // The insertion will write the chain. Its line leaves the other cores while the source answers.
+        self.accounts.expect(hash);
         // Without a lock, because the source may be slow.
         let Loaded { account, has_storage } = load()?;
         self.hooks.at(Site::Insert, reader.below);
@@ -287,9 +293,9 @@ impl Memory {
         /// A core can have few misses at once, and an entry has several lines.
         const MOST: usize = 4;
         let accounts = reads.accounts.iter().filter(|read| !read.is_old_contract);
-        accounts.take(MOST).for_each(|read| prefetch::to_write(self.accounts.get(read.at.0)));
+        self.accounts.expect_entries(accounts.take(MOST).map(|read| read.at.0));
         let slots = reads.slots.iter().filter(|read| read.sharing != Sharing::Constant);
-        slots.take(MOST).for_each(|read| prefetch::to_write(self.slots.get(read.at.0)));
+        self.slots.expect_entries(slots.take(MOST).map(|read| read.at.0));
     }
 
     /// Whether the transaction of `version` would read the same values now, except for those that make no

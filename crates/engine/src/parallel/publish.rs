@@ -50,7 +50,8 @@ pub(crate) fn publish(
         if has_slots {
             for (slot, value) in slots.filter(|(slot, _)| !reads.defers(*address, *slot)) {
                 written(Written::Slot(memory.write_slot(
-                    (at, slot),
+                    (*address, at),
+                    slot,
                     writer,
                     value,
                     false,
@@ -101,7 +102,7 @@ pub(crate) fn publish_overlay<S: StateSource>(
         for (slot, before, now) in slots {
             let Ok(_) =
                 memory.slot((address, seen.at), slot, reader, || Ok::<_, Infallible>(before));
-            memory.write_slot((seen.at, slot), writer, now, false, nobody);
+            memory.write_slot((address, seen.at), slot, writer, now, false, nobody);
         }
     }
 }

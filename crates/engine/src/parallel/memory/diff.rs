@@ -1,38 +1,30 @@
 //! The changes of a block, collected from the final versions.
 //!
-//! Large blocks have many changes, so the workers share the work in two passes. The first pass finds the written entries, and
-//! sorts them by the part of the result that they belong to. The second pass builds each part. The workers also
-//! share the slots of each large contract, by their highest bits.
+//! Large blocks have many changes, so the workers share the work: each builds whole shards of the result. They also share
+//! the slots of each large contract, by their highest bits.
 
 use std::{array, sync::OnceLock};
 
 use alloy_primitives::{B256, U256, map::AddressIndexMap};
 use warpline_primitives::{Account, AccountDiff, Slots, StateDiff};
 
-use super::{AccountEntry, AccountRef, Memory, SlotEntry};
-use crate::{block::position::Version, parallel::prefetch, pool::Pool};
+use super::{
+    AccountEntry, AccountRef, Memory, SlotEntry,
+    touched::{Locations, WrittenSlot},
+};
+use crate::{block::position::Version, pool::Pool};
 
-/// With fewer entries, waking other workers does not pay.
-const PARALLEL_FROM: usize = 1024;
+/// With fewer written locations, other workers do not pay.
+const PARALLEL_FROM: usize = 256;
 
 /// An account with this many written slots is large.
 const LARGE: usize = 2048;
 /// The ranges of slots that workers sort separately.
 const RANGES: usize = 16;
-/// A worker fetches an entry this many places before it needs it.
-const AHEAD: usize = 4;
-
-/// A written slot: its account, and the handle of its entry.
-type WrittenSlot = (AccountRef, u32);
-
-/// What a worker has found for one part of the result.
-#[derive(Default)]
-struct Found {
-    changed_accounts: Vec<AccountRef>,
-    slots: Vec<WrittenSlot>,
-}
-
-type FoundInParts = [Found; StateDiff::SHARDS];
+/// A worker fetches this many entries together.
+const GROUP: usize = 16;
+/// It fetches this many slots together with their account. Most accounts have no more.
+const FIRST_SLOTS: usize = 4;
 
 /// The changes of the accounts in a shard of the result.
 #[derive(Default)]
@@ -47,22 +39,15 @@ impl Memory {
     /// The differences between the highest versions and the parent state, collected by up to `width`
     /// workers of `pool`. No transaction is being executed any more.
     pub(crate) fn diff(&self, pool: &Pool, width: usize) -> StateDiff {
-        let is_small = self.accounts.len() + self.slots.len() < PARALLEL_FROM;
-        let width = if is_small { 1 } else { width };
-        let accounts = self.accounts.pieces();
-        let slots = self.slots.pieces();
-        let pieces = accounts.len() + slots.len();
-        let found = pool.fold(width, pieces, FoundInParts::default, |found, at| {
-            match at.checked_sub(accounts.len()) {
-                None => self.find_accounts(accounts[at].clone(), found),
-                Some(at) => self.find_slots(slots[at].clone(), found),
-            }
-        });
-
         let parts: [OnceLock<Part>; StateDiff::SHARDS] = array::from_fn(|_| OnceLock::new());
-        pool.for_each(width, StateDiff::SHARDS, |at| {
-            // Each part is set once.
-            let _ = parts[at].set(self.part(found.iter().map(|parts| &parts[at])));
+        self.touched.with_all(|lists| {
+            let all = lists.iter().copied().flatten();
+            let count: usize = all.map(|it| it.accounts.len() + it.slots.len()).sum();
+            let width = if count < PARALLEL_FROM { 1 } else { width };
+            pool.for_each(width, StateDiff::SHARDS, |at| {
+                // Each part is set once.
+                let _ = parts[at].set(self.part(lists.iter().map(|shards| &shards[at])));
+            });
         });
         let mut new_codes = Vec::new();
         let mut diff = StateDiff::from_shards(parts.map(|part| {
@@ -81,61 +66,58 @@ impl Memory {
         diff
     }
 
-    fn find_accounts(&self, handles: impl Iterator<Item = u32> + Clone, found: &mut FoundInParts) {
-        let mut later = handles.clone().skip(AHEAD);
-        for handle in handles {
-            later.next().inspect(|later| prefetch::to_write(self.accounts.get(*later)));
-            let node = self.accounts.get(handle);
-            if End::of(&node.lock()).is_changed() {
-                found[StateDiff::shard_of(&node.key)].changed_accounts.push(AccountRef(handle));
-            }
-        }
-    }
-
-    fn find_slots(&self, handles: impl Iterator<Item = u32> + Clone, found: &mut FoundInParts) {
-        let mut later = handles.clone().skip(AHEAD);
-        for handle in handles {
-            later.next().inspect(|later| prefetch::to_write(self.slots.get(*later)));
-            let node = self.slots.get(handle);
-            if node.lock().cell.is_written() {
-                let (account, _) = node.key;
-                let part = StateDiff::shard_of(&self.accounts.get(account.0).key);
-                found[part].slots.push((account, handle));
-            }
-        }
-    }
-
-    fn part<'f>(&self, found: impl Iterator<Item = &'f Found> + Clone) -> Part {
+    /// Builds a shard from the locations that each worker has `written`.
+    fn part<'w>(&self, written: impl Iterator<Item = &'w Locations> + Clone) -> Part {
         let mut part = Part::default();
-        part.accounts.reserve(found.clone().map(|found| found.changed_accounts.len()).sum());
-        let accounts = found.clone().flat_map(|found| &found.changed_accounts);
-        let mut later = accounts.clone().skip(AHEAD);
-        for account in accounts {
-            later.next().inspect(|later| prefetch::to_write(self.accounts.get(later.0)));
+        part.accounts.reserve(written.clone().map(|it| it.accounts.len()).sum());
+        for group in written.clone().flat_map(|it| it.accounts.chunks(GROUP)) {
+            self.add_accounts(&mut part, group);
+        }
+        let mut slots: Vec<_> = written.flat_map(|it| &it.slots).copied().collect();
+        slots.sort_unstable_by_key(|(account, _)| *account);
+        let storages: Vec<_> = slots.chunk_by(|(one, _), (next, _)| one == next).collect();
+        for group in storages.chunks(GROUP / 2) {
+            self.add_storages(&mut part, group);
+        }
+        part
+    }
+
+    fn add_accounts(&self, part: &mut Part, group: &[AccountRef]) {
+        self.accounts.expect_entries(group.iter().map(|account| account.0));
+        for account in group {
             let node = self.accounts.get(account.0);
             let end = End::of(&node.lock());
-            part.new_codes.extend(end.new_code());
-            part.accounts.insert(node.key, end.diff());
+            if end.is_changed() {
+                part.new_codes.extend(end.new_code());
+                part.accounts.insert(node.key, end.diff());
+            }
         }
-        let mut slots: Vec<_> = found.flat_map(|found| &found.slots).copied().collect();
-        slots.sort_unstable_by_key(|(account, _)| *account);
-        for slots in slots.chunk_by(|(one, _), (next, _)| one == next) {
+    }
+
+    /// Each item of `group` has the slots of one account.
+    fn add_storages(&self, part: &mut Part, group: &[&[WrittenSlot]]) {
+        let accounts = group.iter().map(|slots| slots[0].0);
+        self.accounts.expect_entries(accounts.map(|account| account.0));
+        let first_slots = group.iter().flat_map(|slots| slots.iter().take(FIRST_SLOTS));
+        self.slots.expect_entries(first_slots.map(|(_, slot)| slot.0));
+        for slots in group {
             if slots.len() < LARGE {
-                self.set_storage(&mut part, slots[0].0, self.changed(slots).collect());
+                self.set_storage(part, slots[0].0, self.changed(slots).collect());
             } else {
                 part.large.push(slots.to_vec());
             }
         }
-        part
     }
 
     /// The changed ones among the `slots` of one account, with their new values.
     fn changed(&self, slots: &[WrittenSlot]) -> impl Iterator<Item = (U256, U256)> {
         let (account, _) = slots[0];
         let end = End::of(&self.accounts.get(account.0).lock());
-        slots.iter().enumerate().filter_map(move |(at, (_, handle))| {
-            slots.get(at + AHEAD).inspect(|(_, later)| prefetch::to_write(self.slots.get(*later)));
-            let node = self.slots.get(*handle);
+        let groups = slots.chunks(GROUP).inspect(|group| {
+            self.slots.expect_entries(group.iter().map(|(_, slot)| slot.0));
+        });
+        groups.flatten().filter_map(move |(_, handle)| {
+            let node = self.slots.get(handle.0);
             let (_, slot) = node.key;
             Some((slot, end.new_value(&node.lock())?))
         })
@@ -215,5 +197,60 @@ impl End {
         let after = self.after.filter(Account::has_code)?;
         let had = self.before.is_some_and(|before| before.code_hash == after.code_hash);
         (!had).then_some(after.code_hash)
+    }
+}
+
+#[cfg(all(test, not(feature = "model")))]
+mod tests {
+    use std::convert::Infallible;
+
+    use alloy_primitives::Address;
+
+    use super::*;
+    use crate::{
+        block::load::Loaded,
+        parallel::memory::{Reader, Writer},
+    };
+
+    #[test]
+    fn the_result_has_each_location_once_and_none_that_has_lost_its_version() {
+        let address = Address::repeat_byte(7);
+        let reader = Reader::of_final(Version(1));
+        let writer = Writer { version: Version(1), is_final: false };
+        let parent = Loaded { account: Some(Account::default()), has_storage: false };
+        let changed = Some(Account { nonce: 1, ..Account::default() });
+        let pool = Pool::new(2, 0, false).unwrap();
+        let nobody = &mut Vec::new();
+        for count in [3, LARGE] {
+            let memory = Memory::default();
+            let Ok(seen) = memory.account(address, reader, || Ok::<_, Infallible>(parent));
+            let keys = (0..count).map(U256::from);
+            let write_all = |value: U256| {
+                memory.write_account(seen.at, writer, changed, false, &mut Vec::new());
+                let write = |key| {
+                    memory.write_slot(
+                        (address, seen.at),
+                        key,
+                        writer,
+                        value,
+                        false,
+                        &mut Vec::new(),
+                    )
+                };
+                keys.clone().map(write).collect::<Vec<_>>()
+            };
+
+            for slot in write_all(U256::MAX) {
+                memory.remove_slot(slot, writer.version, nobody);
+            }
+            memory.remove_account(seen.at, writer.version, nobody);
+            assert_eq!(memory.diff(&pool, 2), StateDiff::default());
+
+            write_all(U256::ONE);
+            let mut expected = StateDiff::default();
+            expected.account_mut(address).account = changed;
+            expected.account_mut(address).storage = keys.map(|key| (key, U256::ONE)).collect();
+            assert_eq!(memory.diff(&pool, 2), expected);
+        }
     }
 }

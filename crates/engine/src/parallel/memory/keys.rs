@@ -46,13 +46,12 @@ impl Memory {
     pub(crate) fn keys(&self) -> Keys {
         let count = self.accounts.len() + self.slots.len();
         let mut keys = Keys { words: vec![0; count.next_power_of_two()], has_wipes: false };
-        for handle in self.accounts.pieces().into_iter().flatten() {
-            let node = self.accounts.get(handle);
+        for node in self.accounts.nodes() {
             keys.add(node.key, U256::MAX);
             keys.has_wipes |= !node.lock().wipes.is_empty();
         }
-        for handle in self.slots.pieces().into_iter().flatten() {
-            let (account, slot) = self.slots.get(handle).key;
+        for node in self.slots.nodes() {
+            let (account, slot) = node.key;
             keys.add(self.accounts.get(account.0).key, slot);
         }
         keys

@@ -62,6 +62,7 @@ impl Memory {
         let (handle, (seen, sharing)) = match found {
             Some(found) => found,
             None => {
+                self.slots.expect(hash);
                 let base = load()?;
                 let heat =
                     if self.repairs { self.recalled_heat(address, slot) } else { Heat::default() };

@@ -14,7 +14,7 @@ use crate::{
 };
 
 const ARENA_BITS: u32 = 6;
-const ARENAS: usize = 1 << ARENA_BITS;
+pub(super) const ARENAS: usize = 1 << ARENA_BITS;
 /// A worker whose arena has this many entries uses the next one. So each handle has at most 29 bits.
 const FULL_ARENA: usize = (1 << 23) - (1 << 16);
 
@@ -42,14 +42,39 @@ impl<K, E> Node<K, E> {
 /// The entries that one worker has added.
 type Arena<K, E> = Alone<boxcar::Vec<Node<K, E>>>;
 
+/// The start of a chain, which fits into one atomic word.
+#[derive(Clone, Copy)]
+struct Head {
+    /// A chain of another generation than the table's is empty, so clearing the table writes to none.
+    generation: u16,
+    /// The [tags](tag) of the chain's keys. So a search for a new key rarely draws other entries from another core.
+    tags: u16,
+    first: u32,
+}
+
+impl Head {
+    #[expect(clippy::cast_possible_truncation, reason = "each field has its own bits")]
+    const fn unpack(word: u64) -> Self {
+        Self { generation: (word >> 48) as u16, tags: (word >> 32) as u16, first: word as u32 }
+    }
+
+    const fn pack(self) -> u64 {
+        (self.generation as u64) << 48 | (self.tags as u64) << 32 | self.first as u64
+    }
+}
+
+/// One of 16 bits, chosen by a part of the hash that does not select the chain.
+const fn tag(hash: u64) -> u16 {
+    1 << (hash >> 60)
+}
+
 #[derive(Debug)]
 pub(super) struct Table<K, E> {
-    /// For each chain, a generation in the high half, and the handle of its first entry in the low one. A chain of
-    /// another generation is empty, so clearing the table writes to none.
+    /// The [`Head`] of each chain.
     chains: Vec<AtomicU64>,
     /// One less than the number of chains in use, which is a power of two.
     mask: usize,
-    generation: u32,
+    generation: u16,
     arenas: Box<[Arena<K, E>]>,
 }
 
@@ -78,7 +103,7 @@ impl<K: Eq + Copy, E> Table<K, E> {
     #[inline]
     pub(super) fn find(&self, hash: u64, key: &K) -> Option<(u32, &Node<K, E>)> {
         // Acquire pairs with the release of the insertion.
-        self.search(self.chain(hash).load(Acquire), key)
+        self.search(self.head(self.chain(hash).load(Acquire)), hash, key)
     }
 
     /// If two workers insert a key at once, both get the entry of one. The other entry stays unused.
@@ -92,13 +117,15 @@ impl<K: Eq + Copy, E> Table<K, E> {
         let chain = self.chain(hash);
         let mut before = chain.load(Acquire);
         loop {
-            if let Some(found) = self.search(before, &key) {
+            let head = self.head(before);
+            if let Some(found) = self.search(head, hash, &key) {
                 return found;
             }
-            let handle =
-                self.push(Node { key, next: self.first(before), entry: Mutex::new(new()) });
-            let after = u64::from(self.generation) << u32::BITS | u64::from(handle);
-            match chain.compare_exchange(before, after, AcqRel, Acquire) {
+            let next = head.map(|head| head.first);
+            let handle = self.push(Node { key, next, entry: Mutex::new(new()) });
+            let tags = head.map_or(0, |head| head.tags) | tag(hash);
+            let after = Head { generation: self.generation, tags, first: handle };
+            match chain.compare_exchange(before, after.pack(), AcqRel, Acquire) {
                 Ok(_) => {
                     let node = self.get(handle);
                     prefetch::to_write_after(node);
@@ -114,21 +141,20 @@ impl<K: Eq + Copy, E> Table<K, E> {
         prefetch::to_write(self.chain(hash));
     }
 
+    /// Fetches the entries of `handles` together, before the caller locks them one by one. A lock waits for all earlier
+    /// loads, and [`get`](Self::get) loads from the entry. So misses between two locks would not overlap.
+    pub(super) fn expect_entries(&self, handles: impl IntoIterator<Item = u32>) {
+        handles.into_iter().for_each(|handle| prefetch::to_write(self.get(handle)));
+    }
+
     /// The number of entries. No worker may be adding one.
     pub(super) fn len(&self) -> usize {
         self.arenas.iter().map(|arena| arena.count()).sum()
     }
 
-    /// The handles of all entries, in pieces that workers can share. No worker may be adding one.
-    pub(super) fn pieces(&self) -> Vec<impl Iterator<Item = u32> + Clone + Sync + use<K, E>> {
-        const LENGTH: usize = 256;
-        let mut pieces = Vec::new();
-        for (arena, count) in self.arenas.iter().map(|arena| arena.count()).enumerate() {
-            for start in (0..count).step_by(LENGTH) {
-                pieces.push((start..count.min(start + LENGTH)).map(move |at| handle(arena, at)));
-            }
-        }
-        pieces
+    /// All entries. No worker may be adding one.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node<K, E>> {
+        self.arenas.iter().flat_map(|arena| arena.iter()).map(|(_, node)| node)
     }
 
     pub(super) fn clear(&mut self, pool: &Pool)
@@ -153,14 +179,14 @@ impl<K: Eq + Copy, E> Table<K, E> {
         &self.chains[hash as usize & self.mask]
     }
 
-    #[expect(clippy::cast_possible_truncation, reason = "the low half is the handle")]
-    fn first(&self, chain: u64) -> Option<u32> {
-        (chain >> u32::BITS == u64::from(self.generation)).then_some(chain as u32)
+    /// `None` for an empty chain.
+    fn head(&self, word: u64) -> Option<Head> {
+        Some(Head::unpack(word)).filter(|head| head.generation == self.generation)
     }
 
     #[inline]
-    fn search(&self, chain: u64, key: &K) -> Option<(u32, &Node<K, E>)> {
-        let mut handle = self.first(chain)?;
+    fn search(&self, head: Option<Head>, hash: u64, key: &K) -> Option<(u32, &Node<K, E>)> {
+        let mut handle = head.filter(|head| head.tags & tag(hash) != 0)?.first;
         loop {
             let node = self.get(handle);
             if node.key == *key {
@@ -172,7 +198,7 @@ impl<K: Eq + Copy, E> Table<K, E> {
 
     #[inline]
     fn push(&self, node: Node<K, E>) -> u32 {
-        let own = rayon::current_thread_index().map_or(0, |index| index + 1);
+        let own = own_arena();
         let mut arenas = (own..own + ARENAS).map(|arena| arena % ARENAS);
         #[expect(clippy::expect_used, reason = "so many entries take over 100 GB")]
         let arena = arenas
@@ -180,6 +206,11 @@ impl<K: Eq + Copy, E> Table<K, E> {
             .expect("a block uses fewer than 500 million locations");
         handle(arena, self.arenas[arena].push(node))
     }
+}
+
+/// The arena of the calling worker. Workers share one only if they are very many.
+pub(super) fn own_arena() -> usize {
+    rayon::current_thread_index().map_or(0, |index| (index + 1) % ARENAS)
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "an arena is full long before")]
@@ -197,7 +228,7 @@ mod tests {
     fn workers_agree_on_the_entry_of_each_key_even_if_all_hashes_collide() {
         let pool = Pool::new(4, 0, false).unwrap();
         let mut table = Table::default();
-        for generation in [1, u32::MAX] {
+        for generation in [1, u16::MAX] {
             table.generation = generation;
             pool.for_each(4, 4_000, |index| {
                 let (handle, node) = table.find_or_insert(HASH, index / 8, || 0);
@@ -205,10 +236,20 @@ mod tests {
                 assert_eq!(table.get(handle).key, index / 8);
             });
             assert!((0..500).all(|key| *table.find(HASH, &key).unwrap().1.lock() == 8));
-            let all = table.pieces().into_iter().flatten();
-            assert_eq!(all.map(|handle| *table.get(handle).lock()).sum::<u32>(), 4_000);
+            assert_eq!(table.nodes().map(|node| *node.lock()).sum::<u32>(), 4_000);
             table.clear(&pool);
             assert!(table.find(HASH, &0).is_none() && table.len() == 0);
+        }
+    }
+
+    #[test]
+    fn a_chain_keeps_the_tags_of_all_its_keys() {
+        let table = Table::default();
+        let hash = |key: u64| key << 60;
+        for key in 0..16 {
+            assert!(table.find(hash(key), &key).is_none());
+            table.find_or_insert(hash(key), key, || ());
+            assert!((0..=key).all(|earlier| table.find(hash(earlier), &earlier).is_some()));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use alloy_primitives::{B256, U256};
+use alloy_primitives::{Address, B256, U256};
 use revm::bytecode::Bytecode;
 use warpline_primitives::Account;
 
@@ -32,8 +32,12 @@ impl Memory {
     ) {
         let version = writer.version;
         self.hooks.at(Site::Publish, version);
-        let mut entry = self.accounts.get(at.0).lock();
+        let node = self.accounts.get(at.0);
+        let mut entry = node.lock();
         self.hooks.at(Site::Change, version);
+        if !entry.cell.is_written() {
+            self.touched.add_account(&node.key, at);
+        }
         if entry.cell.base().is_some_and(|account| account.has_code()) {
             self.written_contracts.insert(at.0);
         }
@@ -67,7 +71,8 @@ impl Memory {
     /// Adds to `suspects` the readers that should have seen this version.
     pub(crate) fn write_slot(
         &self,
-        (account, slot): (AccountRef, U256),
+        (address, account): (Address, AccountRef),
+        slot: U256,
         writer: Writer,
         value: U256,
         is_repaired: bool,
@@ -80,6 +85,9 @@ impl Memory {
         let at = SlotRef(handle);
         let SlotEntry { cell, heat } = &mut *node.lock();
         self.hooks.at(Site::Change, writer.version);
+        if !cell.is_written() {
+            self.touched.add_slot(&address, (account, at));
+        }
         if heat.is_copied {
             self.written_constants.insert(at.0);
         }

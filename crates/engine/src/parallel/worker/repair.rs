@@ -54,7 +54,8 @@ impl<V: BlockVm, S: StateSource> Worker<'_, '_, V, S> {
                     read.map(|read| read.account).or_else(|| memory.find_account(slot.address));
                 if let Some(account) = account {
                     memory.write_slot(
-                        (account, slot.key),
+                        (slot.address, account),
+                        slot.key,
                         writer,
                         slot.after,
                         !is_published,
