@@ -1,12 +1,12 @@
-//! The trusted setup for the KZG proofs of blobs. Loading it takes seconds.
+//! The trusted setup for the KZG proofs of blobs.
 
-use alloy_eips::eip4844::{c_kzg::KzgSettings, env_settings::EnvKzgSettings};
+use alloy_eips::eip4844::c_kzg::{KzgSettings, ethereum_kzg_settings};
 
-/// Loads the setup before the first blob, which otherwise waits for it.
-pub fn preload_kzg_setup() {
-    setup();
-}
-
-pub(crate) fn setup() -> &'static KzgSettings {
-    EnvKzgSettings::Default.get()
+/// The node's only copy of the setup. The first call loads it, which takes seconds.
+///
+/// Pass it to alloy's methods `…_with_settings`. The others load a second copy, with tables of 96 MiB. These tables only
+/// speed up new cell proofs, which the node computes once: for the waiting blobs at the start of Osaka.
+pub fn kzg_setup() -> &'static KzgSettings {
+    const WITHOUT_TABLES: u64 = 0;
+    ethereum_kzg_settings(WITHOUT_TABLES)
 }

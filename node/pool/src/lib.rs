@@ -23,7 +23,7 @@ mod store;
 mod transaction;
 
 pub use error::{PoolError, Price};
-pub use kzg::preload_kzg_setup;
+pub use kzg::kzg_setup;
 pub use limits::{Order, PoolLimits};
 pub use mempool::{Mempool, PoolGuard};
 pub use pool::{Contents, Inserted, PAYMENT_GAS, Policy, Pool, WaitsFor};

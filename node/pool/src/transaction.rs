@@ -227,8 +227,9 @@ impl PooledTransaction {
     /// A copy whose blobs have cell proofs (EIP-7594). That takes a fraction of a second for each blob. `None` without
     /// valid blobs.
     pub fn with_cell_proofs(&self) -> Option<Self> {
+        let sidecar = self.sidecar.clone()?;
         Some(Self {
-            sidecar: Some(self.sidecar.clone()?.try_convert_into_eip7594().ok()?),
+            sidecar: Some(sidecar.try_convert_into_eip7594_with_settings(crate::kzg_setup()).ok()?),
             transaction: self.transaction.clone(),
             authorities: self.authorities.clone(),
             ..*self
@@ -307,7 +308,7 @@ fn check_sidecar(
         return Err(PoolError::SidecarVersion { expected, found });
     }
     let hashes = transaction.blob_versioned_hashes().unwrap_or_default();
-    sidecar.validate(hashes, crate::kzg::setup()).map_err(PoolError::Sidecar)
+    sidecar.validate(hashes, crate::kzg_setup()).map_err(PoolError::Sidecar)
 }
 
 /// A transaction and its blobs.

@@ -281,7 +281,7 @@ fn preload_kzg_setup() {
     let _ = std::thread::Builder::new().name("kzg".into()).spawn(|| {
         #[cfg(target_os = "linux")]
         let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 5);
-        warpline_node::pool::preload_kzg_setup();
+        warpline_node::pool::kzg_setup();
     });
 }
 

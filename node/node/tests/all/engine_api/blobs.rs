@@ -6,6 +6,7 @@ use alloy_consensus::{
 use alloy_eips::{Encodable2718 as _, eip7594::BlobTransactionSidecarVariant};
 use alloy_primitives::{Address, B256, Bytes, Signature};
 use serde_json::{Value, json};
+use warpline_pool::kzg_setup;
 use warpline_testkit::{Key, harness::wait_until};
 
 use super::{
@@ -39,7 +40,8 @@ fn send(node: &mut Driven, sidecar: BlobTransactionSidecarVariant) -> B256 {
 
 #[test]
 fn a_blob_has_one_proof_before_osaka() {
-    let (mut node, sidecar) = (Driven::new(FORKS[2]), blob().build_4844().unwrap());
+    let (mut node, sidecar) =
+        (Driven::new(FORKS[2]), blob().build_4844_with_settings(kzg_setup()).unwrap());
     let hash = send(&mut node, sidecar.clone().into());
     let expected = json!([{"blob": sidecar.blobs[0], "proof": sidecar.proofs[0]}, null]);
     assert!(node.result("engine_getBlobsV1", &json!([[hash, ZERO]])) == expected);
@@ -54,7 +56,8 @@ fn a_blob_has_one_proof_before_osaka() {
 
 #[test]
 fn a_blob_has_a_proof_for_each_cell_and_bits_select_the_cells() {
-    let (mut node, sidecar) = (Driven::new(FORKS[5]), blob().build_7594().unwrap());
+    let (mut node, sidecar) =
+        (Driven::new(FORKS[5]), blob().build_7594_with_settings(kzg_setup()).unwrap());
     let hash = send(&mut node, sidecar.clone().into());
     let whole = json!({"blob": sidecar.blobs[0], "proofs": sidecar.cell_proofs});
     assert!(node.result("engine_getBlobsV2", &json!([[hash]])) == json!([whole]));
@@ -77,7 +80,7 @@ fn a_blob_has_a_proof_for_each_cell_and_bits_select_the_cells() {
 fn a_blob_survives_a_reorganisation_and_the_start_of_osaka() {
     let mut node = Driven::with_genesis(FORKS[3], |it| it["config"]["osakaTime"] = 100.into());
     let genesis = json!(node.head());
-    let hash = send(&mut node, blob().build_4844().unwrap().into());
+    let hash = send(&mut node, blob().build_4844_with_settings(kzg_setup()).unwrap().into());
     let removed = node.build(&genesis, 12);
     follow(&mut node, &removed);
     assert!(node.result("engine_getBlobsV1", &json!([[hash]])) == json!([null]));
@@ -91,5 +94,8 @@ fn a_blob_survives_a_reorganisation_and_the_start_of_osaka() {
         !node.result("engine_getBlobsV2", &json!([[hash]])).is_null()
     });
     let second = node.build(&json!(node.head()), 112);
-    assert_eq!(second["blobsBundle"]["proofs"], json!(blob().build_7594().unwrap().cell_proofs));
+    assert_eq!(
+        second["blobsBundle"]["proofs"],
+        json!(blob().build_7594_with_settings(kzg_setup()).unwrap().cell_proofs)
+    );
 }

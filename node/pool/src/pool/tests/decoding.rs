@@ -14,6 +14,7 @@ use warpline_primitives::Transaction;
 use warpline_testkit::Key;
 
 use super::*;
+use crate::kzg_setup;
 use crate::{Decoder, MAX_TRANSACTION_LEN, transaction::Bid};
 
 /// Signs a transaction with key 1, and encodes it.
@@ -135,8 +136,10 @@ fn with_blob(sidecar: BlobTransactionSidecarVariant) -> Bytes {
 fn blobs_have_the_proofs_of_the_fork() {
     use EthereumHardfork::{Cancun, Osaka, Prague};
     let blobs = || SidecarBuilder::<SimpleCoder>::from_slice(b"some data");
-    let old: BlobTransactionSidecarVariant = blobs().build_4844().unwrap().into();
-    let new: BlobTransactionSidecarVariant = blobs().build_7594().unwrap().into();
+    let old: BlobTransactionSidecarVariant =
+        blobs().build_4844_with_settings(kzg_setup()).unwrap().into();
+    let new: BlobTransactionSidecarVariant =
+        blobs().build_7594_with_settings(kzg_setup()).unwrap().into();
     for (fork, valid, other) in [(Prague, &old, &new), (Osaka, &new, &old)] {
         let raw = with_blob(valid.clone());
         let pooled = decode(&raw, &rules(fork)).unwrap();

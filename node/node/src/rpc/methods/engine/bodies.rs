@@ -9,6 +9,7 @@ use alloy_rpc_types_engine::{
     BlobAndProofV1, BlobAndProofV2, BlobCellsAndProofsV1, ExecutionPayloadBodyV1,
     ExecutionPayloadBodyV2,
 };
+use warpline_pool::kzg_setup;
 use warpline_storage::StorageError;
 
 use super::EngineError;
@@ -136,7 +137,7 @@ fn cells(
     let mask = BlobCellMask::from_bits(u128::from_le_bytes(indices));
     find_blobs(call, &hashes, |sidecar, index| {
         // The mempool has validated the blob.
-        sidecar.as_eip7594()?.blob_cells_and_proofs(index, mask).ok()?
+        sidecar.as_eip7594()?.blob_cells_and_proofs_with_settings(index, mask, kzg_setup()).ok()?
     })
 }
 
