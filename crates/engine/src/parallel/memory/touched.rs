@@ -25,9 +25,12 @@ pub(super) struct Locations {
 /// The locations that one worker has listed.
 pub(super) type Shards = [Locations; StateDiff::SHARDS];
 
-/// The lists of each arena, once it has had a write. So workers rarely share a lock.
+/// The lists of one arena; `None` before its first write.
+type Lists = Option<Box<Shards>>;
+
+/// Each arena has its own lists, so workers rarely share a lock.
 #[derive(Debug)]
-pub(super) struct Touched(Box<[Alone<Mutex<Option<Box<Shards>>>>]>);
+pub(super) struct Touched(Box<[Alone<Mutex<Lists>>]>);
 
 impl Default for Touched {
     fn default() -> Self {
@@ -44,7 +47,7 @@ impl Touched {
         self.own().get_or_insert_default()[StateDiff::shard_of(address)].slots.push(slot);
     }
 
-    fn own(&self) -> MutexGuard<'_, Option<Box<Shards>>> {
+    fn own(&self) -> MutexGuard<'_, Lists> {
         self.0[own_arena()].lock()
     }
 
