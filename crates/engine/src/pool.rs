@@ -14,7 +14,7 @@ use crate::serial;
 
 /// The caller spins this long for the other workers, before it sleeps. Waking it would take about as long.
 const JOIN_SPIN: Duration = Duration::from_micros(50);
-/// Covers the step after the transactions of an ordinary block.
+/// Workers stay awake this long, while the caller runs the step after the transactions.
 const LINGER: Duration = Duration::from_micros(100);
 
 /// A persistent pool. The calling thread is one of its workers, so never more than `threads`
@@ -145,7 +145,7 @@ impl Pool {
                     });
                 }
                 let result = own();
-                // The scope would sleep at once. It also orders the memory, so the counter need not.
+                // The end of the scope would put the caller to sleep at once. Relaxed, because that end orders the memory.
                 let end = Instant::now() + JOIN_SPIN;
                 while running.load(Relaxed) > 0 && Instant::now() < end {
                     spin_loop();

@@ -252,7 +252,7 @@ impl Memory {
                 return Ok(entry.seen(AccountRef(handle), seen, reader.below));
             }
         }
-        // The insertion will write the chain. Its line leaves the other cores while the source answers.
+        // The insertion will write the chain, so this core fetches it while the source answers.
         self.accounts.expect(hash);
         // Without a lock, because the source may be slow.
         let Loaded { account, has_storage } = load()?;

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{block::position::Version, pool::Pool};
 
-/// With fewer written locations, other workers do not pay.
+/// With fewer written locations, the caller is faster alone.
 const PARALLEL_FROM: usize = 256;
 
 /// An account with this many written slots is large.
@@ -23,7 +23,7 @@ const LARGE: usize = 2048;
 const RANGES: usize = 16;
 /// A worker fetches this many entries together.
 const GROUP: usize = 16;
-/// It fetches this many slots together with their account. Most accounts have no more.
+/// A worker fetches this many slots together with their account.
 const FIRST_SLOTS: usize = 4;
 
 /// The changes of the accounts in a shard of the result.

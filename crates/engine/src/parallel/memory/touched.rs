@@ -22,7 +22,7 @@ pub(super) struct Locations {
     pub(super) slots: Vec<WrittenSlot>,
 }
 
-/// The locations that one worker has listed.
+/// A worker's locations, for each shard.
 pub(super) type Shards = [Locations; StateDiff::SHARDS];
 
 /// The lists of one arena; `None` before its first write.

@@ -14,7 +14,7 @@ use crate::{
     sync::atomic::{AtomicI32, Ordering::Relaxed},
 };
 
-/// Most blocks have fewer classes.
+/// The map of classes starts with room for this many at most.
 const USUAL_CLASSES: usize = 256;
 
 /// What the block has shown about conflicts so far.
